@@ -144,7 +144,10 @@ impl AdminHandler {
         let mut reasons: Vec<String> = able
             .filter(|able| about.is_none_or(|node| node == able.node))
             .filter_map(|able| {
-                let (why, remedy) = (able.why.as_ref()?, able.remedy.as_ref()?);
+                let obstacle = able.why.as_deref().zip(able.remedy.as_deref());
+                let defect =
+                    able.defect.as_deref().zip(Some("fix that, or use `switchover --force`"));
+                let (why, remedy) = obstacle.or(defect)?;
                 Some(format!("{} {why}: {remedy}", names.node(able.node)))
             })
             .collect();

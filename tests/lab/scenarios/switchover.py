@@ -51,7 +51,7 @@ def to_one_that_cannot(lab):
     since = now()
     standby.stop_nginx()
     wait_until(f"{standby} fails its check", lambda: standby.journal("check-changed", since=since))
-    wait_until(f"{master} knows", lambda: refused(lab, lab.witness, standby.name).startswith(f"error: a fatal check is failing on {standby}"))
+    wait_until(f"{master} knows", lambda: refused(lab, lab.witness, standby.name).startswith(f"error: {standby} may be unable to serve clients. {standby} is failing check"))
     # when an operator asks for what cannot be, then it is refused with the reason, and nothing moves:
     said = [refused(lab, node, *to) for node in (master, standby) for to in ((standby.name,), (), ("witness",), ("lb-z",))]
     for sentence, word in zip(said, 2 * (standby.name, "no standby is ready", "witness", "lb-z")):

@@ -211,6 +211,11 @@ impl Shared {
         }
     }
 
+    /// Identifies what this node's load balancer [has loaded](Loads).
+    pub(crate) fn load(&self) -> Digest {
+        self.consistency.loads.own.unwrap_or(self.digest())
+    }
+
     /// The digest of what this node's load balancer [would load](ConfigScan::loadable) now.
     pub(crate) fn loadable(&self) -> Digest {
         match &self.consistency.last_scan {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cluster::runs::Runs;
 use crate::protocol::config::{CheckConfig, CheckEffect, Config};
 use crate::protocol::event::CheckState;
 use crate::protocol::input::Suspicion;
@@ -31,6 +32,8 @@ pub(crate) struct Check {
     /// The digest of the configuration with which the check's last run passed. `None` if the run failed, or if the
     /// configuration may have changed during the run.
     pub(crate) passed_with: Option<Digest>,
+    /// The times of the runs, if the check is comparative.
+    pub(crate) runs: Runs,
 }
 
 impl Check {
@@ -44,6 +47,15 @@ impl Check {
             contrary_results: 0,
             last_digest: None,
             passed_with: None,
+            runs: Runs::default(),
+        }
+    }
+
+    /// The check's name, followed by the reason for its failure.
+    pub(crate) fn describe(&self, config: &CheckConfig) -> String {
+        match &self.reason {
+            Some(reason) => format!("{} ({reason})", config.name),
+            None => config.name.clone(),
         }
     }
 
@@ -101,7 +113,7 @@ pub(crate) fn effective_priority(
 pub(crate) fn weight(config: &Config, checks: &[Check], group: GroupId, state: CheckState) -> u32 {
     let weights = in_state(config, checks, group, state).map(|check| match check.effect {
         CheckEffect::Weight(weight) => weight,
-        CheckEffect::Fatal => 0,
+        CheckEffect::Fatal | CheckEffect::Comparative => 0,
     });
     weights.fold(0, u32::saturating_add)
 }
@@ -112,7 +124,7 @@ pub(crate) fn failing_weight(config: &Config, checks: &[Check], group: GroupId) 
     let weights = states.flat_map(|state| in_state(config, checks, group, state)).map(|check| {
         match check.effect {
             CheckEffect::Weight(weight @ 2..) => weight,
-            CheckEffect::Weight(_) | CheckEffect::Fatal => 0,
+            CheckEffect::Weight(_) | CheckEffect::Fatal | CheckEffect::Comparative => 0,
         }
     });
     weights.fold(0, u32::saturating_add)
@@ -172,10 +184,7 @@ pub(crate) fn fatal_reasons(config: &Config, checks: &[Check], group: GroupId) -
             && config.effect == CheckEffect::Fatal
             && config.concerns(group)
     });
-    let reasons = states.map(|(config, check)| match &check.reason {
-        Some(reason) => format!("{} ({reason})", config.name),
-        None => config.name.clone(),
-    });
+    let reasons = states.map(|(config, check)| check.describe(config));
     let reasons = reasons.collect::<Vec<_>>().join(" and ");
     (!reasons.is_empty()).then(|| brief(&reasons))
 }

@@ -21,4 +21,5 @@ pub(crate) mod peer;
 pub(crate) mod planned_absence;
 pub(crate) mod random;
 pub(crate) mod rate_limit;
+pub(crate) mod runs;
 pub(crate) mod shared;

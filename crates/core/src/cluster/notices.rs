@@ -43,6 +43,13 @@ impl Shared {
         self.leaves_in().is_some_and(|within| within <= URGENT_NOTICE_THRESHOLD)
     }
 
+    /// Whether the cloud is about to stop or restart a peer's machine.
+    pub(crate) fn is_about_to_leave(&self, peer: NodeId) -> bool {
+        self.live_beat(peer)
+            .and_then(|beat| beat.leaves_in)
+            .is_some_and(|within| within <= URGENT_NOTICE_THRESHOLD)
+    }
+
     /// Whether a scheduled cloud event requires the groups to leave this machine now.
     pub(crate) fn must_leave(&self) -> bool {
         let due = |notice: &Notice| notice.moves_at().is_some_and(|at| at <= self.now);

@@ -260,7 +260,10 @@ impl Group {
         let failure = failure.map(Problem::describe);
         let lvs = shared.lvs_report(shared.config.me, self.id);
         changed |= std::mem::replace(&mut self.ability.lvs, lvs) != lvs;
-        let failure = failure.or(self.compare_forwarding(shared)).map(Arc::from);
+        let failure = failure
+            .or(self.compare_forwarding(shared))
+            .or(self.compare_checks(shared))
+            .map(Arc::from);
         if let Some(known) = cx.shared.vip_failures.get_mut(self.id.index()) {
             changed |= *known != failure;
             *known = failure;
@@ -275,13 +278,8 @@ impl Group {
     #[fault(LvsFailureIgnored = None)]
     #[fault(LvsSkewMovesGroup: is_confirmed = true)]
     fn compare_forwarding(&mut self, shared: &Shared) -> Option<String> {
-        let is_better = |node| {
-            shared.forwards_more(node, self.id)
-                && self.obstacle(shared, node, None).is_none()
-                && shared
-                    .vip_report(node, self.id)
-                    .is_some_and(|it| it.able >= self.vip_report().able)
-        };
+        let is_better =
+            |node| shared.forwards_more(node, self.id) && self.can_take_all_vips(shared, node);
         let has_better_peer = self.ability.lvs.is_some()
             && self.standbys(shared, Some(shared.config.me)).any(is_better);
         let since = has_better_peer.then(|| self.ability.peer_forwards_since.unwrap_or(shared.now));
@@ -289,6 +287,14 @@ impl Group {
         let (since, own) = since.zip(shared.forwarding(self.id))?;
         let is_confirmed = shared.now.since(since) >= own.check_round + shared.interval();
         own.failures.first().filter(|_| is_confirmed).map(|it| format!("{VIP_LVS} ({it})"))
+    }
+
+    /// Whether a peer can be elected, and is expected to serve as many VIPs as this node.
+    pub(super) fn can_take_all_vips(&self, shared: &Shared, node: NodeId) -> bool {
+        self.obstacle(shared, node, None).is_none()
+            && shared
+                .vip_report(node, self.id)
+                .is_some_and(|report| report.able >= self.vip_report().able)
     }
 
     /// Whether this node, which cannot serve some VIP, must leave the group to others.
@@ -350,6 +356,7 @@ impl Group {
 
     /// Whether a peer can serve more VIPs than this node. An older vipward version reports only whether it is healthy.
     #[fault(TieMovesGroup = true)]
+    #[fault(FailedClaimReturnsToErrors: returns_errors = false)]
     fn can_serve_more(&self, shared: &Shared, node: NodeId) -> bool {
         let own = self.vip_report();
         // Require both more working and fewer failing VIPs, because the nodes may have different numbers of VIPs during
@@ -360,7 +367,9 @@ impl Group {
         // If the cloud API is down for all nodes, only the node that still has the VIPs can serve.
         let can_claim = shared.live_beat(node).is_some_and(|it| it.preflight_ok)
             || self.ownership.was_last_seen_at(node);
-        serves_more && (can_claim || !self.ability.claims_fail())
+        let returns_errors = self.comparison_of(shared, node).failure.is_some();
+
+        serves_more && !returns_errors && (can_claim || !self.ability.claims_fail())
     }
 
     /// Whether every VIP that belongs in the kernel is on a working interface with its routes, as far as is known.

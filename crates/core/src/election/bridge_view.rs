@@ -15,7 +15,8 @@ impl Group {
     pub(crate) fn bridge_view(&self, shared: &Shared, now: Timestamp) -> BridgeView {
         let is_master = matches!(self.role, Role::Master(_));
         let is_leaving = self.handover.as_ref().is_some_and(|it| it.is_before_resignation());
-        let is_failing = health::fatal_reasons(&shared.config, &shared.checks, self.id).is_some();
+        let is_failing = health::fatal_reasons(&shared.config, &shared.checks, self.id).is_some()
+            || self.sheds_clients(shared);
 
         let mut successors: Vec<NodeId> =
             shared.config.peers().filter(|node| self.accepts_connections(shared, *node)).collect();
@@ -52,7 +53,7 @@ impl Group {
     }
 
     /// Whether a peer's heartbeat shows it as eligible and healthy. It needs no quorum to accept forwarded connections.
-    fn accepts_connections(&self, shared: &Shared, node: NodeId) -> bool {
+    pub(super) fn accepts_connections(&self, shared: &Shared, node: NodeId) -> bool {
         let Some(beat) = shared.live_beat(node).filter(|it| it.standing.is_eligible()) else {
             return false;
         };

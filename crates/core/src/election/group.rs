@@ -15,6 +15,7 @@ use crate::cluster::shared::{Cx, SentMessage, Shared};
 use crate::election::ability::Ability;
 use crate::election::arbiter::Record;
 use crate::election::candidate_order::ElectionWait;
+use crate::election::comparison::CheckComparison;
 use crate::election::damping::Damping;
 use crate::election::graceful_restart::PendingRestart;
 use crate::election::handover::{Evacuation, Handover};
@@ -76,6 +77,7 @@ pub(crate) struct Group {
     pub(crate) failed_moves: FailedMoves,
     pub(crate) damping: Damping,
     pub(crate) ability: Ability,
+    pub(crate) comparison: CheckComparison,
     pub(crate) resignation: Resignation,
     pub(crate) resumption: Resumption,
     /// The start time of the last candidacy, if it failed because too few voters answered.
@@ -229,6 +231,7 @@ impl Group {
             failed_moves: FailedMoves::default(),
             damping: Damping::default(),
             ability: Ability::default(),
+            comparison: CheckComparison::default(),
             resignation: Resignation::default(),
             resumption: Resumption::default(),
             unanswered_at: None,

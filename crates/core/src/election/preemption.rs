@@ -43,6 +43,8 @@ impl Group {
             self.peer_rank(shared, node).map(|rank| rank.priority) > own
                 && shared.is_host_healthy(node)
                 && !shared.may_forward_less(node, self.id)
+                // A failure of the shared backend must not return the group to a node that has a failure of its own.
+                && self.passes_comparative_checks(shared, node)
                 // Do not fail back to a peer that is missing heartbeats. That fault may have caused the last failover.
                 && shared.is_reachable_within(node, shared.interval() * 2)
         })

@@ -38,6 +38,7 @@ impl Group {
                 && self.obstacle(shared, *node, None).is_none()
                 // A node that is degraded, or that the cloud will interrupt, would hand the group back.
                 && shared.is_host_healthy(*node)
+&& self.check_failing_only_on(shared, *node, shared.config.me).is_none()
                 && failing_services(*node) <= failing_services(shared.config.me)
                 // Skip older vipward versions, which report full priority while their checks are still undecided.
                 && shared.vip_report(*node, self.id).is_some()
@@ -73,10 +74,11 @@ impl Group {
         })
     }
 
-    /// Whether weighted checks suggest that `standby` would serve worse than `master` (rule: weaker standby).
+    /// Whether a weighted check or a defect suggests that `standby` would serve worse than `master` (rule: weaker standby).
     #[fault(WeakerStandbyIsOk = false)]
     pub(crate) fn is_weaker(&self, shared: &Shared, standby: NodeId, master: NodeId) -> bool {
         shared.failing_weight(self.id, standby) > shared.failing_weight(self.id, master)
+            || self.defect(shared, standby, master).is_some()
     }
 
     /// The standby to fail over to, if the check's last run failed and flap damping allows a failover now.

@@ -144,6 +144,7 @@ impl Node {
                 Outage::NotMoved { master: node, .. }
                 | Outage::Failing { holder: node, .. }
                 | Outage::NotConfigured { holder: node }
+                | Outage::ReturnsErrors { holder: node }
                 | Outage::NotForwarding { holder: node } => *node,
                 Outage::NoMaster { .. } | Outage::ProbeFails { .. } => me,
             };

@@ -34,6 +34,7 @@ use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
 use crate::election::lifecycle::find_mut;
 use crate::protocol::alarm::AlarmName;
+use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::{Input, PersistentState};
@@ -43,6 +44,9 @@ use crate::protocol::types::{BootId, CheckId, Timestamp};
 /// The longest time from a stop request to `Output::Stopped`. It leaves the daemon time to flush its journal within
 /// the `TimeoutStopSec=30s` of the systemd unit.
 pub const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
+
+/// How many expired certificates a heartbeat names.
+const MAX_EXPIRED_CERTIFICATES: usize = 64;
 
 /// The state machine of one node. The crate documentation describes how to drive it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -141,6 +145,18 @@ impl Node {
                 }
             }
             Input::CheckResult { check, passed } => self.on_check(now, check, passed, out),
+            Input::ComparativeResult { check, outcome, took } => {
+                let load = self.shared.load();
+                if let Some(check) = self.shared.checks.get_mut(check.index()) {
+                    check.runs.record(now, outcome, took, load);
+                }
+                let passed = matches!(outcome, RunOutcome::Passed | RunOutcome::Inconclusive);
+                self.on_check(now, check, passed, out);
+            }
+            Input::ExpiredCertificates(names) => {
+                let names = names.iter().take(MAX_EXPIRED_CERTIFICATES).map(|name| brief(name));
+                self.shared.expired_certificates = Some(names.collect());
+            }
             Input::CheckSuspicion { check, suspicion } => {
                 if let Some(check) = self.shared.checks.get_mut(check.index()) {
                     check.suspicion = suspicion.map(|it| (it, now));

@@ -349,6 +349,7 @@ impl Node {
         is_change_of_master
             && self.shared.config_class(self.attendance()) == ConfigClass::Outdated
             && !self.is_fit()
+            && !self.groups.iter().any(|group| group.has_yielded_by_comparison(&self.shared))
             && !self.groups.iter().any(|group| matches!(group.role, Role::Master(_)))
             && (just_back || self.shared.config.repair == Repair::Pull)
     }

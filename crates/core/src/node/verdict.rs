@@ -92,6 +92,9 @@ impl Node {
         if self.shared.lvs_report(master, group.id).is_some_and(|it| it.is_down) {
             return Finding::Down(Outage::NotForwarding { holder: master });
         }
+        if group.comparison_of(&self.shared, master).failure.is_some() {
+            return Finding::Down(Outage::ReturnsErrors { holder: master });
+        }
 
         let (holder, service) = (master, self.service(group, master));
         match next {
@@ -125,7 +128,7 @@ impl Node {
             && health::suspicion(&shared.config, &shared.checks, group.id, shared.now).is_some()
     }
 
-    /// The risk from a weighted check that does not pass on the master, or on its standbys.
+    /// The risk from a weighted check that does not pass on the master, or from weaker standbys.
     fn weighted_risk(&self, group: &Group, master: NodeId, next: NodeId) -> Option<Risk> {
         let shared = &self.shared;
         if let Some(to) = group.healthier_standby(shared, master) {
@@ -154,6 +157,7 @@ impl Node {
             is_last_owner(*node)
                 && (*node == shared.config.me || shared.is_reachable(shared.now, *node))
                 && (!self.fails(group, *node) || only_claims_fail)
+                && group.comparison_of(shared, *node).failure.is_none()
                 && self.has_vips_configured(group, *node)
         };
         let is_stuck = group.ownership.cloud_addresses() > 0
@@ -315,7 +319,11 @@ impl Node {
                 .group_beat(group, node)
                 .is_some_and(|beat| beat.priority >= shared.config.priority(group.id, node)),
         };
-        if passes { ServiceHealth::Passes } else { ServiceHealth::Unknown }
+        if passes && group.passes_comparative_checks(shared, node) {
+            ServiceHealth::Passes
+        } else {
+            ServiceHealth::Unknown
+        }
     }
 
     /// Every standby of the group, the next master first.
@@ -332,7 +340,9 @@ impl Node {
                 let obstacle = group.obstacle(shared, node, dead);
                 let why = obstacle.as_ref().map(|it| self.why_unable(group.id, node, it).into());
                 let remedy = obstacle.as_ref().map(|it| self.remedy(group.id, node, it).into());
-                StandbyReadiness { node, obstacle, why, remedy }
+                let defect = master.and_then(|master| group.defect(shared, node, master));
+                let defect = defect.map(|defect| defect.to_string().into());
+                StandbyReadiness { node, obstacle, why, remedy, defect }
             })
             .collect();
         all.sort_by_key(|able| (able.obstacle.is_some(), Reverse(group.rank(shared, able.node))));

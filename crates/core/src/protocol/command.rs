@@ -112,7 +112,7 @@ pub enum Refusal {
     Silent(NodeId),
     /// The successor is not eligible to become master.
     Standing(NodeId, Standing),
-    /// A fatal check of the successor fails.
+    /// The successor has not passed a fatal check, or has a defect (rule: weaker standby).
     Unhealthy(NodeId),
     /// The successor's configuration differs from the reference configuration.
     Drift(NodeId),
@@ -178,7 +178,7 @@ impl Refusal {
             Self::Standing(n, standing) => {
                 format!("{} is not ready: its state is {}", name(*n), standing.as_str())
             }
-            Self::Unhealthy(n) => format!("a fatal check is failing on {}, or has not passed yet", name(*n)),
+            Self::Unhealthy(n) => format!("{} may be unable to serve clients", name(*n)),
             Self::Drift(n) => {
                 format!("{} has a different configuration; fix the differences, or use --force", name(*n))
             }

@@ -373,13 +373,15 @@ impl CheckConfig {
     }
 }
 
-/// What a failing check does (`weight`, `fatal`).
+/// What a failing check does (`weight`, `fatal`, `comparative`).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum CheckEffect {
     /// Lowers the effective priority by this amount.
     Weight(u32),
     /// Makes the node ineligible, and makes a master resign if a standby can take over.
     Fatal,
+    /// Counts against the node only while an eligible peer passes it (rule: comparative check).
+    Comparative,
 }
 
 /// How a quarantined node repairs its configuration automatically (`repair`).

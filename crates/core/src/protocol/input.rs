@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::protocol::arbiter::{ArbiterBinding, ArbiterOutcome};
 use crate::protocol::assignment::Assignment;
 use crate::protocol::command::Switchover;
+use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
 use crate::protocol::drill::DrillCommand;
 use crate::protocol::history::ChangeHistory;
@@ -114,6 +115,17 @@ pub enum Input {
         /// Whether this run of the check passed.
         passed: bool,
     },
+    /// A comparative check ran once.
+    ComparativeResult {
+        /// The health check that ran.
+        check: CheckId,
+        /// The result of this run.
+        outcome: RunOutcome,
+        /// The duration of this run.
+        took: Duration,
+    },
+    /// The load balancer's expired certificates, under names that are the same on every node.
+    ExpiredCertificates(Vec<Arc<str>>),
     /// A check suspects that the load balancer hangs, or no longer does. A suspicion affects no election, and must be
     /// repeated every [`crate::bridge::RENEW_INTERVAL`].
     CheckSuspicion {

@@ -9,6 +9,7 @@ use crate::protocol::alarm::Severity;
 use crate::protocol::arbiter::ArbiterReport;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
+use crate::protocol::comparison::ComparisonReport;
 use crate::protocol::history::{ChangedSide, Revision};
 use crate::protocol::reference::{Admission, Exception, Reference};
 use crate::protocol::types::{
@@ -91,6 +92,8 @@ pub struct Heartbeat {
     pub lease: Option<Duration>,
     /// The longest lease that the sender can grant while its disk is failing (rule: failing disk).
     pub lease_limit: Option<Duration>,
+    /// The expired certificates of the sender's load balancer; `None` if unknown.
+    pub expired_certificates: Option<Arc<[Arc<str>]>>,
     /// The digest of the vipward settings that all nodes share, including witnesses.
     pub shared: Digest,
     /// The newest reference configuration that the sender knows.
@@ -158,6 +161,8 @@ pub struct GroupBeat {
     pub failing: Option<Arc<str>>,
     /// The total weight of the sender's checks that are not passing (rule: weaker standby). Zero from an earlier release.
     pub failing_weight: u32,
+    /// The state of the sender's comparative checks.
+    pub comparison: ComparisonReport,
     /// Whether the cloud reported the sender as the owner of all the group's addresses.
     pub holds: bool,
     /// Whether the cloud shows each VIP of the group as either unassigned or owned by a configured node. Set only while

@@ -6,6 +6,7 @@ pub(crate) mod alarm;
 pub(crate) mod arbiter;
 pub(crate) mod assignment;
 pub(crate) mod command;
+pub(crate) mod comparison;
 pub(crate) mod config;
 pub(crate) mod drill;
 pub(crate) mod event;

@@ -152,6 +152,11 @@ pub enum Outage {
         /// The owner of the addresses.
         holder: NodeId,
     },
+    /// A comparative check counts against the master, which cannot or may not give up the group.
+    ReturnsErrors {
+        /// The owner of the addresses.
+        holder: NodeId,
+    },
     /// The owner of the addresses cannot forward an LVS service.
     NotForwarding {
         /// The owner of the addresses.
@@ -182,7 +187,7 @@ pub enum Risk {
     Restarts,
     /// Flap damping would delay a failover.
     Damped,
-    /// Every standby that can take over fails a weighted check that the master passes.
+    /// Every standby that can take over fails a check that the master passes, or has an expired certificate.
     WeakerStandby {
         /// The standby that would take over.
         next: NodeId,
@@ -228,6 +233,8 @@ pub struct StandbyReadiness {
     pub why: Option<Arc<str>>,
     /// What an operator can do so that the node can take over.
     pub remedy: Option<Arc<str>>,
+    /// Why a planned move to the node must be forced although it can take over, as a phrase that follows its name.
+    pub defect: Option<Arc<str>>,
 }
 
 /// The output of `vipward explain`: the predicted outcome of each failure, and the nodes eligible to become master.

@@ -400,6 +400,7 @@ impl Rig {
                 stopping: false,
                 has_arbiter_vote: false,
                 failing_weight: 0,
+                comparison: Default::default(),
                 hold: beat.hold.filter(|_| group == WEB),
             }
         });
@@ -418,6 +419,7 @@ impl Rig {
             changed: None,
             lease: None,
             lease_limit: None,
+            expired_certificates: None,
             shared: beat.shared,
             reference: self.reference,
             admissions: beat.admissions,

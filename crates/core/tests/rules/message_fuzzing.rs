@@ -139,6 +139,15 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                     stopping: rng.b(),
                     has_arbiter_vote: rng.b(),
                     failing_weight: if rng.b() { u32::MAX } else { 0 },
+                    comparison: ComparisonReport {
+                        failure: rng.b().then(|| "site".into()),
+                        has_yielded: rng.b(),
+                        last_move: rng.reference().map(|reference| ComparativeMove {
+                            term: reference.version.term,
+                            pause_left: rng.d(),
+                        }),
+                        checks: Vec::new(),
+                    },
                     hold: rng.hold(),
                 })
                 .collect();
@@ -157,6 +166,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 changed: rng.reference().map(|_| ChangedSide::Node),
                 lease: rng.reference().map(|_| rng.d()),
                 lease_limit: rng.reference().map(|_| rng.d()),
+                expired_certificates: rng.b().then(|| ["site.crt".into()].into()),
                 shared: rng.digest(),
                 reference: rng.reference(),
                 admissions: rng.admissions(),

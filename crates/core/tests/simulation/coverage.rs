@@ -19,9 +19,11 @@ pub(crate) enum Period {
     Changes,
     /// The extra run with firewalls.
     Firewalls,
+    /// The extra run in which backends fail.
+    Backends,
 }
 
-const PERIODS: [Period; 7] = [
+const PERIODS: [Period; 8] = [
     Period::RandomFaults,
     Period::Settling,
     Period::SingleFailure,
@@ -29,6 +31,7 @@ const PERIODS: [Period; 7] = [
     Period::Prediction,
     Period::Changes,
     Period::Firewalls,
+    Period::Backends,
 ];
 const FIRST_RUN: &[Period] = PERIODS.split_at(5).0;
 

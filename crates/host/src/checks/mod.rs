@@ -182,7 +182,7 @@ async fn run(
     let mut tasks = JoinSet::new();
     for (index, check) in (0..=u8::MAX).zip(checks) {
         let wait = match check.effect {
-            CheckEffect::Fatal => Duration::ZERO,
+            CheckEffect::Fatal | CheckEffect::Comparative => Duration::ZERO,
             CheckEffect::Weight(_) => random.up_to(check.interval.min(MAX_START_DELAY)),
         };
         tasks.spawn(repeat(

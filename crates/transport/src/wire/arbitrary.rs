@@ -134,6 +134,7 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
             stopping: more.2[1],
             has_arbiter_vote: more.2[2],
             failing_weight: u32::from(more.2[1]) * 50,
+            comparison: comparison(more.2[1]),
         })
 }
 
@@ -164,6 +165,26 @@ fn vips() -> impl Strategy<Value = vipward_core::VipReport> {
                 lvs,
             }
         })
+}
+
+/// An empty report, or one in which every field is set.
+fn comparison(is_full: bool) -> vipward_core::ComparisonReport {
+    use vipward_core::{CheckReport, ComparativeMove, ComparisonReport, Passes};
+
+    let [first_age, last_age, pause_left] = [3, 2, 1].map(Duration::from_secs);
+    let passes = Some(Passes { first_age, last_age });
+    let report = ComparisonReport {
+        checks: vec![CheckReport {
+            name: "site".into(),
+            is_passing: false,
+            is_unavailable: true,
+            passes,
+        }],
+        failure: Some("site (status 502)".into()),
+        has_yielded: true,
+        last_move: Some(ComparativeMove { term: Term(7), pause_left }),
+    };
+    if is_full { report } else { ComparisonReport::default() }
 }
 
 /// Free text, such as the reason for a failed check.
@@ -217,6 +238,7 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     changed: preflight_ok.then_some(vipward_core::ChangedSide::Both),
                     lease: reference.map(|_| Duration::from_millis(at % 1_000)),
                     lease_limit: preflight_ok.then_some(up_for),
+                    expired_certificates: preflight_reason.clone().map(|name| [name].into()),
                     shared,
                     reference,
                     admissions,

@@ -13,6 +13,7 @@ use vipward_core::{
 };
 
 use super::assignment::WireAssignment;
+use super::comparison::WireComparison;
 use super::consistency::{WireAdmission, WireReference};
 use super::election::WireWithdrawal;
 use super::json_cache::Json;
@@ -24,6 +25,8 @@ use super::{
 const MAX_ALARMS: usize = 64;
 /// Limit on the groups decoded from one alarm.
 const MAX_ALARM_GROUPS: usize = 256;
+/// Limit on the expired certificates decoded from one heartbeat.
+const MAX_CERTIFICATES: usize = 64;
 
 /// The body of a heartbeat request.
 #[derive(Debug, Deserialize, Serialize)]
@@ -64,6 +67,9 @@ pub(super) struct WireHeartbeat<'a> {
     /// The longest lease that the sender can grant; absent unless its disk is failing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lease_limit_us: Option<u64>,
+    /// The expired certificates of the sender's load balancer; absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expired_certificates: Option<Vec<String>>,
     /// The digest of the settings that all nodes share, including vote-only witnesses; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
@@ -189,6 +195,8 @@ struct WireGroup<'a> {
     has_arbiter_vote: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     failing_weight: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    comparison: Option<WireComparison>,
 }
 
 /// The state of a group's VIPs on the sender.
@@ -309,6 +317,10 @@ impl<'a> WireHeartbeat<'a> {
             changed: beat.changed.map(|side| side.as_str().to_owned()),
             lease_us: beat.lease.map(micros),
             lease_limit_us: beat.lease_limit.map(micros),
+            expired_certificates: beat
+                .expired_certificates
+                .as_ref()
+                .map(|names| names.iter().map(ToString::to_string).collect()),
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
             reference: WireReference::write(beat.reference, names)?,
             admissions: WireAdmission::encode_all(&beat.admissions, names)?,
@@ -355,6 +367,9 @@ impl<'a> WireHeartbeat<'a> {
             changed: self.changed.as_deref().and_then(ChangedSide::parse),
             lease: self.lease_us.map(bounds::lease).transpose()?,
             lease_limit: self.lease_limit_us.map(Duration::from_micros),
+            expired_certificates: self.expired_certificates.map(|names| {
+                names.iter().take(MAX_CERTIFICATES).map(|name| sanitize_text(name)).collect()
+            }),
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
             reference: WireReference::read(self.reference, names)?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,
@@ -401,6 +416,7 @@ impl<'a> WireGroup<'a> {
             stopping: beat.stopping,
             has_arbiter_vote: beat.has_arbiter_vote,
             failing_weight: Some(beat.failing_weight).filter(|it| *it > 0),
+            comparison: WireComparison::encode(&beat.comparison),
             hold: beat.hold.map(|hold| WireReservation::encode(hold, names)).transpose()?,
         })
     }
@@ -421,6 +437,7 @@ impl<'a> WireGroup<'a> {
             stopping: self.stopping,
             has_arbiter_vote: self.has_arbiter_vote,
             failing_weight: self.failing_weight.unwrap_or_default(),
+            comparison: self.comparison.unwrap_or_default().decode()?,
             hold: self.hold.map(|hold| hold.decode(names)).transpose()?.flatten(),
         })
     }

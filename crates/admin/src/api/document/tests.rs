@@ -152,6 +152,7 @@ pub(in crate::api) fn status() -> Status {
                 obstacle: Some(Obstacle::Standing(Standing::Maintenance)),
                 why: Some("is in maintenance".into()),
                 remedy: None,
+                defect: None,
             }],
         }],
     }

@@ -120,9 +120,16 @@ impl Node {
         let weighted: Vec<(&str, u32)> = checks
             .filter_map(|check| match check.effect {
                 CheckEffect::Weight(weight) => Some((check.name.as_str(), weight)),
-                CheckEffect::Fatal => None,
+                CheckEffect::Fatal | CheckEffect::Comparative => None,
             })
             .collect();
+        if let Some(check) = group.comparison_of(shared, master).checks.first() {
+            let then = format!(
+                "a standby that passes check {} takes over, but at most once an hour",
+                check.name
+            );
+            return (Prediction::Unknown, then);
+        }
         if weighted.is_empty() {
             return (
                 Prediction::Outage,

@@ -5,6 +5,7 @@
 
 pub(super) mod alarms;
 mod arbiter;
+mod comparison;
 pub(super) mod drill;
 mod explain;
 mod failed_moves;

@@ -219,8 +219,15 @@ impl Node {
         let Some((side, master)) = self.shared.changed_side(node).zip(self.first_master()) else {
             return format!("{diff} and fix the differences{}", self.sync_remedy(node));
         };
+        let mut groups = self.groups.iter();
+        let is_broken =
+            groups.any(|group| group.check_failing_only_on(&self.shared, node, master).is_some());
         let master = self.shared.config.name(master);
+
         let action = match side {
+            ChangedSide::Node if is_broken => {
+                "correct or undo the change, because a check fails there".to_owned()
+            }
             ChangedSide::Node => format!("finish the rollout on {master}, or undo the change"),
             ChangedSide::Master => format!("fix the differences{}", self.sync_remedy(node)),
             ChangedSide::Both => "merge the changes".to_owned(),

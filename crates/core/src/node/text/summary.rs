@@ -138,6 +138,9 @@ impl Node {
                     name(holder)
                 )
             }
+            Outage::ReturnsErrors { holder } => {
+                format!("{} holds {what}, but fails a check that a standby passes", name(holder))
+            }
             Outage::NotForwarding { holder } => {
                 format!("{} holds {what}, but cannot forward an LVS service", name(holder))
             }

@@ -30,11 +30,11 @@ pub(crate) struct Advice {
 }
 
 impl Advice {
-    fn add_cause(&mut self, why: impl Into<Arc<str>>) {
+    pub(super) fn add_cause(&mut self, why: impl Into<Arc<str>>) {
         self.why.push(why.into());
     }
 
-    fn add_remedy(&mut self, remedy: impl Into<Arc<str>>) {
+    pub(super) fn add_remedy(&mut self, remedy: impl Into<Arc<str>>) {
         let remedy = remedy.into();
         if !self.remedy.contains(&remedy) {
             self.remedy.push(remedy);
@@ -130,7 +130,7 @@ impl Node {
                         .add_remedy("find the cause of the failovers: `sudo vipward events --all`");
                 }
                 if let Risk::WeakerStandby { next } = risk {
-                    self.on_weighted_failure(*next, &mut advice);
+                    self.on_weaker_standby(group, *next, *holder, &mut advice);
                 }
                 if group.healthier_standby(&self.shared, *holder).is_some() {
                     self.on_blocked_failover(group, *holder, *risk, &mut advice);
@@ -196,6 +196,7 @@ impl Node {
             }
         }
 
+        self.on_reverted_change(group, &mut advice);
         let failed_moves = able.iter().filter_map(|it| self.describe_failed_move(group, it.node));
         advice.why.extend(failed_moves.map(Arc::from));
 
@@ -219,7 +220,7 @@ impl Node {
         advice
     }
 
-    fn on_weighted_failure(&self, node: NodeId, advice: &mut Advice) {
+    pub(super) fn on_weighted_failure(&self, node: NodeId, advice: &mut Advice) {
         let name = self.shared.config.name(node);
         advice.add_cause(format!("a weighted check is not passing on {name}"));
         advice.add_remedy(format!("on {name}: fix the service or the check; `sudo vipward status` there shows what the check tests"));
@@ -350,6 +351,10 @@ impl Node {
                 ));
                 self.on_unable(able, Some(*holder), advice);
             }
+            Outage::ReturnsErrors { holder } => {
+                self.on_errors(group, *holder, advice);
+                self.on_unable(able, Some(*holder), advice);
+            }
             Outage::NotForwarding { holder } => {
                 let own =
                     self.shared.forwarding(group.id).filter(|_| *holder == self.shared.config.me);
@@ -385,6 +390,7 @@ impl Node {
     /// master, that fix is the quickest way to end the outage.
     fn on_failing_holder(&self, group: &Group, holder: NodeId, advice: &mut Advice) {
         let failing = self.failing(group.id, holder).filter(|it| built_in_remedy(it).is_none());
+        let failing = failing.or_else(|| group.comparison_of(&self.shared, holder).failure);
         let Some(failing) = failing else { return };
         let name = self.shared.config.name(holder);
         advice.add_cause(format!(

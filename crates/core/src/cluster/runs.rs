@@ -1,0 +1,95 @@
+//! Decides from the times of a comparative check's runs whether a failure is this node's own (rule: comparative check).
+//!
+//! When a shared backend fails or recovers, the nodes notice that at different moments. In between, one of them
+//! passes while the other fails.
+
+use std::time::Duration;
+
+use vipward_faults::fault;
+
+use crate::protocol::comparison::{Passes, RunOutcome};
+use crate::protocol::types::{Digest, Timestamp};
+
+/// Failures on two nodes count as one if they begin within this time of each other.
+const FAILURE_SKEW: Duration = Duration::from_secs(2);
+/// A node has recovered once it has not failed for this long. A load balancer avoids a failed backend for a while, so
+/// nodes recover further apart than they fail.
+const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
+
+/// The recent runs of one comparative check on this node.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct Runs {
+    /// What the load balancer had loaded in the last run. A series of runs says nothing about a different configuration.
+    load: Option<Digest>,
+    /// When the first and the last of the consecutive passed runs began.
+    passed: Option<(Timestamp, Timestamp)>,
+    /// When the first of the consecutive failed runs ended.
+    failing_since: Option<Timestamp>,
+    /// The start of the first failed run since this node last recovered, and the end of the latest.
+    episode: Option<(Timestamp, Timestamp)>,
+    /// Whether the latest failure may have been a maintenance page.
+    pub(crate) is_unavailable: bool,
+}
+
+impl Runs {
+    /// Records a run that has just ended.
+    #[fault(EachErrorBeginsEpisode: is_recovered = self.failing_since.is_none())]
+    #[fault(InconclusiveRunPasses: has_passed = !has_failed)]
+    pub(crate) fn record(
+        &mut self,
+        now: Timestamp,
+        outcome: RunOutcome,
+        took: Duration,
+        load: Digest,
+    ) {
+        if self.load.replace(load) != Some(load) {
+            (self.passed, self.failing_since) = (None, None);
+        }
+
+        let began = now - took;
+        let has_failed = matches!(outcome, RunOutcome::Failed | RunOutcome::Unavailable);
+        let has_passed = outcome == RunOutcome::Passed;
+        let is_recovered = self.failing_since.is_none()
+            && self.episode.is_some_and(|(_, last)| now.since(last) >= RECOVERY_PERIOD);
+
+        if has_failed {
+            let first = self.episode.filter(|_| !is_recovered).map_or(began, |(first, _)| first);
+            self.episode = Some((first, now));
+            self.is_unavailable = outcome == RunOutcome::Unavailable;
+        }
+        self.failing_since = has_failed.then(|| self.failing_since.unwrap_or(now));
+        self.passed = has_passed.then(|| (self.passed.map_or(began, |(first, _)| first), began));
+    }
+
+    /// The consecutive passed runs with the configuration `load`.
+    pub(crate) fn passes(&self, now: Timestamp, load: Digest) -> Option<Passes> {
+        let (first, last) = self.passed.filter(|_| self.load == Some(load))?;
+        Some(Passes { first_age: now.since(first), last_age: now.since(last) })
+    }
+
+    /// Whether a peer's passed runs, as of `reported_at`, show that it does not share this node's current failure.
+    /// `failed_at` is when `fall` was reached.
+    #[fault(StalePassCounts: is_later = true)]
+    #[fault(EarlierRecoveryCounts: is_unaffected = true)]
+    pub(crate) fn is_own_failure(
+        &self,
+        load: Digest,
+        failed_at: Timestamp,
+        peer: Passes,
+        reported_at: Timestamp,
+    ) -> bool {
+        let Some((failing_since, (first_failure, last_failure))) =
+            self.failing_since.zip(self.episode)
+        else {
+            return false;
+        };
+
+        let confirmed_at = failed_at.max(failing_since + FAILURE_SKEW);
+        let still_fails = self.load == Some(load) && last_failure >= confirmed_at;
+        let is_later = peer.last_age < reported_at.since(confirmed_at);
+        let is_unaffected = peer.first_age > reported_at.since(first_failure) + FAILURE_SKEW
+            || peer.first_age.saturating_sub(peer.last_age) >= RECOVERY_PERIOD;
+
+        still_fails && is_later && is_unaffected
+    }
+}

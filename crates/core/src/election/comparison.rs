@@ -1,0 +1,168 @@
+//! Lets a comparative check count against this node while a peer passes it (rule: comparative check).
+//!
+//! There is no separate election path: such a node counts as unhealthy, like one that can serve fewer VIPs
+//! (rule: ability).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vipward_faults::fault;
+
+use crate::cluster::health::{Check, brief};
+use crate::cluster::shared::Shared;
+use crate::election::group::{Group, HOUR};
+use crate::protocol::comparison::{CheckReport, ComparativeMove, ComparisonReport, Passes};
+use crate::protocol::config::{CheckConfig, CheckEffect};
+use crate::protocol::event::CheckState;
+use crate::protocol::types::{Digest, NodeId, Term, Timestamp};
+
+/// The outcome of comparing one group's checks with the peers'.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct CheckComparison {
+    /// The check that counts against this node, with its reason.
+    failure: Option<Arc<str>>,
+    /// Whether this node is the last master, and is giving up the group for no other reason.
+    is_yielding: bool,
+    /// The term that began with the last move, and the time until which no check may cause another.
+    last_move: Option<(Term, Timestamp)>,
+    /// The term of the last master to which this node yielded, and this node's files at that time.
+    yielded_to: Option<(Term, Digest)>,
+}
+
+impl CheckComparison {
+    /// Adopts a peer's record of a later move.
+    #[fault(ComparativeMoveNotShared = ())]
+    pub(crate) fn learn_move(&mut self, now: Timestamp, reported: Option<ComparativeMove>) {
+        if let Some(ComparativeMove { term, pause_left }) = reported
+            && self.last_move.is_none_or(|(known, _)| known < term)
+        {
+            self.last_move = Some((term, now + pause_left.min(HOUR)));
+        }
+    }
+
+    /// The time until a comparative check may move the group again.
+    pub(crate) fn pause_left(&self, now: Timestamp) -> Duration {
+        self.last_move.map_or(Duration::ZERO, |(_, until)| until.left(now))
+    }
+}
+
+impl Group {
+    fn comparative_checks<'a>(
+        &self,
+        shared: &'a Shared,
+    ) -> impl Iterator<Item = (&'a CheckConfig, &'a Check)> {
+        let all = shared.config.checks.iter().zip(&shared.checks);
+        all.filter(|(config, _)| {
+            config.effect == CheckEffect::Comparative && config.concerns(self.id)
+        })
+    }
+
+    /// This node's part of a heartbeat.
+    pub(crate) fn comparison_report(&self, shared: &Shared) -> ComparisonReport {
+        let checks = self.comparative_checks(shared).map(|(config, check)| CheckReport {
+            name: config.name.as_str().into(),
+            is_passing: check.state == CheckState::Passing,
+            is_unavailable: check.runs.is_unavailable,
+            passes: check.runs.passes(shared.now, shared.load()),
+        });
+        let pause_left = self.comparison.pause_left(shared.now);
+        let last_move = self.comparison.last_move.filter(|_| !pause_left.is_zero());
+
+        ComparisonReport {
+            checks: checks.collect(),
+            failure: self.comparison.failure.clone(),
+            has_yielded: self.has_yielded_by_comparison(shared),
+            last_move: last_move.map(|(term, _)| ComparativeMove { term, pause_left }),
+        }
+    }
+
+    /// The comparative checks of this node or of a peer; empty if the peer is unreachable.
+    pub(crate) fn comparison_of(&self, shared: &Shared, node: NodeId) -> ComparisonReport {
+        if node == shared.config.me {
+            return self.comparison_report(shared);
+        }
+
+        let mut groups = shared.live_beat(node).into_iter().flat_map(|beat| &beat.groups);
+        groups
+            .find(|beat| beat.group == self.id)
+            .map(|beat| beat.comparison.clone())
+            .unwrap_or_default()
+    }
+
+    /// The failing check that counts against this node because `peer` passes it.
+    fn failure_against(&self, shared: &Shared, peer: NodeId) -> Option<String> {
+        let me = shared.config.me;
+        let (_, received_at, _) = shared.peer(peer)?.beat.as_ref()?;
+        let peer_passes = |name: &str| {
+            let mut reports = self.comparison_of(shared, peer).checks.into_iter();
+            let passes =
+                reports.find(|report| *report.name == *name && report.is_passing)?.passes?;
+            // The heartbeat's time in transit makes the runs seem more recent than they are.
+            Some(Passes { last_age: passes.last_age.saturating_add(shared.interval()), ..passes })
+        };
+
+        let (config, check) = self.comparative_checks(shared).find(|(config, check)| {
+            check.state == CheckState::Failing
+                && (!check.runs.is_unavailable || shared.run_same_configuration(me, peer))
+                && peer_passes(&config.name).is_some_and(|passes| {
+                    check.runs.is_own_failure(shared.load(), check.since, passes, *received_at)
+                })
+        })?;
+
+        let is_better = self.accepts_connections(shared, peer)
+            && self.check_failing_only_on(shared, peer, me).is_none();
+        is_better.then(|| check.describe(config))
+    }
+
+    /// Updates the comparison. Returns the failure for which this node must leave the group to a standby.
+    ///
+    /// The last master's passes make no standby unhealthy, so that the standby can replace it without delay.
+    #[fault(ComparativeCheckIgnored = None)]
+    pub(super) fn compare_checks(&mut self, shared: &Shared) -> Option<String> {
+        let me = shared.config.me;
+        if let Some(elected) = self.elected.filter(|elected| elected.node != me)
+            && std::mem::take(&mut self.comparison.is_yielding)
+        {
+            self.comparison.last_move = Some((elected.term, shared.now + HOUR));
+            self.comparison.yielded_to = Some((elected.term, shared.contents()));
+        }
+
+        let failures: Vec<(NodeId, String)> = self
+            .standbys(shared, Some(me))
+            .filter_map(|peer| Some((peer, self.failure_against(shared, peer)?)))
+            .collect();
+        self.comparison.failure = failures.first().map(|(_, failure)| brief(failure));
+
+        let decisive = failures.into_iter().find(|(peer, _)| {
+            self.sheds_clients(shared)
+                && !self.was_elected_last(*peer)
+                && self.can_take_all_vips(shared, *peer)
+                && !shared.is_about_to_leave(*peer)
+        });
+        let has_other_reason = shared.stopping.is_some() || self.last_failure(shared).is_some();
+        self.comparison.is_yielding =
+            decisive.is_some() && self.was_elected_last(me) && !has_other_reason;
+
+        decisive.map(|(_, failure)| failure)
+    }
+
+    fn was_elected_last(&self, node: NodeId) -> bool {
+        self.elected.is_some_and(|elected| elected.node == node)
+    }
+
+    /// Whether clients should leave this node because of a comparative check. They stay on the master for an hour after
+    /// a move, because overload follows them.
+    #[fault(OverloadMovesRepeatedly: is_paused = false)]
+    pub(super) fn sheds_clients(&self, shared: &Shared) -> bool {
+        let is_paused = !self.comparison.pause_left(shared.now).is_zero()
+            && self.was_elected_last(shared.config.me);
+        self.comparison.failure.is_some() && !is_paused
+    }
+
+    /// Whether a comparative check made this node give the group to the current master, with its present files.
+    #[fault(ComparativeMoveQuarantines = false)]
+    pub(crate) fn has_yielded_by_comparison(&self, shared: &Shared) -> bool {
+        let is_unrecorded = self.comparison.is_yielding && !self.was_elected_last(shared.config.me);
+        is_unrecorded || self.comparison.yielded_to == Some((self.term(), shared.contents()))
+    }
+}

@@ -1,0 +1,94 @@
+//! Finds what would make a standby serve worse than the master (rule: weaker standby).
+//!
+//! A defect blocks planned moves, unless they are forced. It never blocks a failover.
+
+use std::fmt;
+use std::sync::Arc;
+
+use vipward_faults::fault;
+
+use crate::cluster::shared::Shared;
+use crate::election::group::Group;
+use crate::protocol::types::NodeId;
+
+/// A problem that a standby has, and that the master is known not to have.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum Defect {
+    /// The comparative check with this name is not passing.
+    Check(Arc<str>),
+    /// The certificate with this name has expired.
+    Certificate(Arc<str>),
+}
+
+/// A phrase that follows the standby's name.
+impl fmt::Display for Defect {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Check(name) => write!(formatter, "is not passing check {name}"),
+            Self::Certificate(name) => write!(formatter, "has an expired certificate ({name})"),
+        }
+    }
+}
+
+impl Group {
+    pub(crate) fn defect(
+        &self,
+        shared: &Shared,
+        standby: NodeId,
+        master: NodeId,
+    ) -> Option<Defect> {
+        let check = self.check_failing_only_on(shared, standby, master).map(Defect::Check);
+        check.or_else(|| {
+            shared.certificate_expired_only_on(standby, master).map(Defect::Certificate)
+        })
+    }
+
+    /// A comparative check that passes on `other`, but not on `node`.
+    #[fault(PlannedMoveIgnoresErrors = None)]
+    pub(crate) fn check_failing_only_on(
+        &self,
+        shared: &Shared,
+        node: NodeId,
+        other: NodeId,
+    ) -> Option<Arc<str>> {
+        let passes_on_other = |name: &Arc<str>| {
+            let reports = self.comparison_of(shared, other).checks;
+            reports.iter().any(|report| report.name == *name && report.is_passing)
+        };
+
+        let failing = self.comparison_of(shared, node).checks.into_iter().filter(|report| {
+            !report.is_passing
+                && (!report.is_unavailable || shared.run_same_configuration(node, other))
+        });
+        failing.map(|report| report.name).find(passes_on_other)
+    }
+
+    /// Whether no comparative check is failing or unknown on `node`.
+    pub(crate) fn passes_comparative_checks(&self, shared: &Shared, node: NodeId) -> bool {
+        self.comparison_of(shared, node).checks.iter().all(|report| report.is_passing)
+    }
+}
+
+impl Shared {
+    #[fault(PlannedMoveIgnoresExpiry = None)]
+    fn certificate_expired_only_on(&self, node: NodeId, other: NodeId) -> Option<Arc<str>> {
+        let expired = |node| match node == self.config.me {
+            true => self.expired_certificates.as_deref(),
+            false => self.live_beat(node)?.expired_certificates.as_deref(),
+        };
+
+        let on_other = expired(other)?;
+        expired(node)?.iter().find(|name| !on_other.contains(name)).cloned()
+    }
+
+    /// Whether two load balancers have the same files and have loaded the same version, so that both show a maintenance
+    /// page or neither does. Being in sync is not enough, because it allows one node to have reloaded first.
+    #[fault(MaintenancePageCounts = true)]
+    pub(super) fn run_same_configuration(&self, node: NodeId, other: NodeId) -> bool {
+        let configuration = |node| match node == self.config.me {
+            true => Some((self.contents(), self.load())),
+            false => self.live_beat(node).map(|beat| (beat.contents, beat.loaded)),
+        };
+        configuration(node) == configuration(other)
+    }
+}

@@ -1,0 +1,84 @@
+//! Advice about a node that serves worse than a peer.
+
+use super::entries;
+use super::verdict::Advice;
+use crate::election::defect::Defect;
+use crate::election::group::Group;
+use crate::node::Node;
+use crate::protocol::history::ChangedSide;
+use crate::protocol::types::NodeId;
+
+const CHECK_REMEDY: &str =
+    "check the load balancer's error log, its last change and its access to the backends";
+
+impl Node {
+    pub(super) fn on_weaker_standby(
+        &self,
+        group: &Group,
+        standby: NodeId,
+        master: NodeId,
+        advice: &mut Advice,
+    ) {
+        let Some(defect) = group.defect(&self.shared, standby, master) else {
+            return self.on_weighted_failure(standby, advice);
+        };
+
+        let name = self.shared.config.name(standby);
+        let remedy = match defect {
+            Defect::Check(_) => CHECK_REMEDY,
+            Defect::Certificate(_) => {
+                "install the renewed certificate, and reload the load balancer"
+            }
+        };
+        advice.add_cause(format!("{name} {defect}"));
+        advice.add_remedy(format!("on {name}: {remedy}"));
+    }
+
+    /// Adds advice for a master that keeps the group although a comparative check counts against it.
+    pub(super) fn on_errors(&self, group: &Group, master: NodeId, advice: &mut Advice) {
+        let (name, group_name) = (self.shared.config.name(master), self.group_name(group));
+        if let Some(failure) = group.comparison_of(&self.shared, master).failure {
+            advice.add_cause(format!("{name} is failing check {failure}"));
+        }
+        advice.add_remedy(format!("on {name}: {CHECK_REMEDY}"));
+
+        let minutes = group.comparison.pause_left(self.shared.now).as_secs().div_ceil(60);
+        if minutes > 0 {
+            advice.add_cause(format!(
+                "errors have already moved {group_name} within the last hour, so it stays for {minutes} min"
+            ));
+            advice.add_remedy(format!(
+                "unless the cause is overload: `sudo vipward switchover {group_name}`"
+            ));
+        }
+    }
+
+    /// Names a change that clients no longer get, because a comparative check moved the group to a node without it.
+    pub(super) fn on_reverted_change(&self, group: &Group, advice: &mut Advice) {
+        let shared = &self.shared;
+        let Some(master) = self.master(group, shared.now) else { return };
+
+        // The sides are relative to the first group's master, which may be either node.
+        let has_own_change = |node: &NodeId| {
+            let (compared, side) = match self.first_master() == Some(*node) {
+                true => (master, ChangedSide::Master),
+                false => (*node, ChangedSide::Node),
+            };
+            [Some(side), Some(ChangedSide::Both)].contains(&shared.changed_side(compared))
+        };
+        let standbys = group.standbys(shared, Some(master));
+        let mut former_masters =
+            standbys.filter(|node| group.comparison_of(shared, *node).has_yielded);
+        let Some(former) = former_masters.find(has_own_change) else { return };
+
+        let comparison = shared.consistency.comparison.as_ref();
+        let found = comparison
+            .filter(|comparison| [former, master].contains(&comparison.with))
+            .and_then(|comparison| comparison.found.as_ref());
+        let details = found.map(|found| format!(", in {}", entries(found))).unwrap_or_default();
+        advice.add_cause(format!(
+            "the failover has reverted a change that only {} has{details}",
+            shared.config.name(former)
+        ));
+    }
+}

@@ -1,0 +1,64 @@
+//! The results of comparative checks, which count against a node only while a peer passes them
+//! (rule: comparative check).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::protocol::types::Term;
+
+/// The result of one run of a comparative check.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub enum RunOutcome {
+    /// The load balancer served the request.
+    Passed,
+    /// The load balancer returned an error, or did not respond.
+    Failed,
+    /// The response may be an error or a maintenance page. It counts only against a peer with the same configuration.
+    Unavailable,
+    /// The run shows neither a failure nor that the node serves, as with a rate limit.
+    Inconclusive,
+}
+
+/// The latest runs of a check, all of which passed.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct Passes {
+    /// The time since the first of these runs began.
+    pub first_age: Duration,
+    /// The time since the last of these runs began.
+    pub last_age: Duration,
+}
+
+/// The state of one comparative check on a node.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct CheckReport {
+    /// The check's name, by which nodes match their checks.
+    pub name: Arc<str>,
+    /// Whether the check is passing, according to `rise` and `fall`.
+    pub is_passing: bool,
+    /// Whether its last failure was [`RunOutcome::Unavailable`].
+    pub is_unavailable: bool,
+    /// `None` unless the last run passed.
+    pub passes: Option<Passes>,
+}
+
+/// The last move that a comparative check caused, while it rules out another.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct ComparativeMove {
+    /// The term of the new master, which identifies the move.
+    pub term: Term,
+    /// The time until the next such move is allowed.
+    pub pause_left: Duration,
+}
+
+/// The comparative checks of one group in a heartbeat. Empty from release 0.3.0 or earlier.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub struct ComparisonReport {
+    /// The sender's comparative checks for the group.
+    pub checks: Vec<CheckReport>,
+    /// The check that counts against the sender, with a short reason.
+    pub failure: Option<Arc<str>>,
+    /// Whether such a check made the sender give the group to the current master, and its files are still the same.
+    pub has_yielded: bool,
+    /// Every node repeats this, so that a restarted master learns it again.
+    pub last_move: Option<ComparativeMove>,
+}
