@@ -351,7 +351,7 @@ fn drifted_standby_is_reported_with_diff_command() {
     // The witness has no files to compare, so its status advises running the comparison on lb-a.
     for (node, on, with) in [(A, "", "lb-b"), (B, "", "lb-a"), (W, "on lb-a: ", "lb-b")] {
         let verdict = verdict(&net, node);
-        assert!(verdict.why[0].contains("lb-b "), "{verdict:?}");
+        assert!(verdict.why[0].starts_with("lb-b "), "{verdict:?}");
         let diff = format!("{on}run `sudo vipward diff {with}`");
         assert!(verdict.remedy[0].starts_with(&diff), "{verdict:?}");
     }

@@ -232,7 +232,7 @@ impl Node {
             ChangedSide::Master => format!("fix the differences{}", self.sync_remedy(node)),
             ChangedSide::Both => "merge the changes".to_owned(),
         };
-        format!("{}; {diff} and {action}", side.describe(self.shared.config.name(node), master))
+        format!("{diff} and {action} ({})", side.describe(self.shared.config.name(node), master))
     }
 
     /// The clause that suggests `vipward sync`; empty if there is no node to copy from.
