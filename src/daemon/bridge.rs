@@ -1,6 +1,5 @@
 //! Connects the daemon to the bridge of `seamless` groups.
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -9,7 +8,6 @@ use vipward_admin::api::{BridgeDocument, CheckFinding, DrainingDocument, Finding
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_core::{GroupId, NodeId, Status, Timestamp};
-use vipward_discovery::Backend;
 use vipward_host::Reset;
 use vipward_host::seamless::{self, BridgeContext, BridgeStatus, DrainProgress, GroupBridge};
 use vipward_transport::{Fetcher, IncomingQuery, QueryRefusal};
@@ -37,10 +35,6 @@ impl BridgeContext for DaemonBridgeContext {
 
     async fn request(&self, peer: NodeId, tunnel: Ipv4Addr, counts: bool) -> Option<Vec<u8>> {
         self.fetcher.session(peer).bridge(tunnel, counts).await.ok()
-    }
-
-    fn backends(&self) -> BTreeSet<Backend> {
-        self.handler.reasons.balancer().map(|it| it.backends.clone()).unwrap_or_default()
     }
 
     fn count_bridged(&self, group: GroupId, connections: u64) {

@@ -14,7 +14,7 @@ from harness.network import inside
 from harness.site import CLIENT
 from harness.waiting import require
 
-from .cluster import BACKEND, Cluster, Node
+from .cluster import Cluster, Node
 from .network import CLOUD_VIPS, SECONDARY_IP
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: service\r\n\r\n"
@@ -81,28 +81,6 @@ def a_stall_is_bridged_without_a_failover(cluster: Cluster, master: Node, standb
         require(term(master) == before, "the stall caused an election")
 
 
-def a_stall_sends_no_client_to_a_standby_without_its_backend(cluster: Cluster, master: Node, standby: Node) -> None:
-    def dropped_packets() -> int:
-        """Until a test has sent its two packets, the status may show a result from before the backend was started."""
-        return int(re.findall(r"packets (\d+)", standby.run("nft", "list table inet fault"))[0])
-
-    warning = f"{standby.name} cannot reach the backend {BACKEND[0]}:{BACKEND[1]}"
-
-    with socket.create_server(BACKEND), checking_queues(cluster, fall=100):
-        rule = f"type filter hook output priority 0; tcp dport {BACKEND[1]} counter drop;"
-        standby.run("nft", f"table inet fault {{ chain filter {{ {rule} }}; }}")
-        cluster.wait("the standby repeats its test", lambda: dropped_packets() > 2)
-        cluster.wait("the status names the backend", lambda: warning in master.command("status", check=False))
-
-        os.killpg(master.nginx.pid, signal.SIGSTOP)
-        for vip in CLOUD_VIPS:
-            require(not is_served_by(send_request(vip), standby), "the standby got a client")
-
-        standby.run("nft", "delete table inet fault")
-        cluster.wait_until_served_by(standby)
-        os.killpg(master.nginx.pid, signal.SIGCONT)
-
-
 def a_queue_that_moves_but_never_shrinks_is_no_stall(cluster: Cluster, master: Node, _: Node) -> None:
     address = ("127.0.0.1", BUSY_PORT)
     with checking_queues(cluster):
@@ -163,7 +141,6 @@ def a_stalled_worker_fails_over_but_its_node_remains_a_last_resort(
 
 CASES = (
     a_stall_is_bridged_without_a_failover,
-    a_stall_sends_no_client_to_a_standby_without_its_backend,
     a_queue_that_moves_but_never_shrinks_is_no_stall,
     a_stalled_worker_fails_over_but_its_node_remains_a_last_resort,
 )

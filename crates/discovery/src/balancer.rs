@@ -1,13 +1,12 @@
 //! The description of one running load balancer.
 
-use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::process::{self, Process};
 use crate::reader::Reader;
-use crate::{Backend, Files, Listener, Proxy, haproxy, nginx, sockets};
+use crate::{Files, Listener, Proxy, haproxy, nginx, sockets};
 
 /// A running instance of nginx, one of its derivatives, or HAProxy. Names and paths are untrusted text.
 #[derive(Clone, Debug)]
@@ -34,8 +33,6 @@ pub struct Balancer {
     pub error_log: Option<PathBuf>,
     /// The open TCP and UDP sockets, ordered by port.
     pub listeners: Vec<Listener>,
-    /// The servers to which nginx forwards, unless a variable names them. HAProxy's are not read.
-    pub backends: BTreeSet<Backend>,
     /// Whether the address of a listener contains a variable whose value is unknown.
     pub has_unresolved_address: bool,
     /// The files that the configuration consists of, or names.
@@ -78,7 +75,6 @@ impl Balancer {
             pid_file,
             error_log: reader.error_log,
             listeners,
-            backends: reader.backends,
             has_unresolved_address: reader.has_unresolved_address,
             files: reader.files,
             unknown: reader.unknown,

@@ -31,7 +31,6 @@ pub use activity::Activity;
 pub use balancer::Balancer;
 pub use files::{Files, is_private};
 pub use listener::{Frontend, HEALTH_LISTENER, Listener, Protocol, Purpose, Site};
-pub use nginx::backends::Backend;
 pub use non_configuration::NonConfiguration;
 pub use reader::read_regular_file;
 pub use recommendation::exclusions;

@@ -1,14 +1,13 @@
 //! Reads configuration files within limits, and collects the findings of both parsers.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use vipward_manifest::printable;
 
+use crate::Files;
 use crate::files::SHELL_RULES;
 use crate::listener::Declared;
-use crate::{Backend, Files};
 
 /// A file counts towards both limits each time that it is included.
 const MAX_FILES: usize = 50_000;
@@ -20,7 +19,6 @@ const MAX_REPORTS: usize = 10;
 pub(crate) struct Reader {
     pub(crate) files: Files,
     pub(crate) declared: Vec<Declared>,
-    pub(crate) backends: BTreeSet<Backend>,
     pub(crate) pid_file: Option<PathBuf>,
     pub(crate) error_log: Option<PathBuf>,
     pub(crate) test_arguments: Vec<String>,

@@ -126,8 +126,6 @@ pub struct Bridge {
     withdrawn_at: BTreeMap<NodeId, Timestamp>,
     groups: BTreeMap<GroupId, Group>,
     paths: Paths,
-    /// The backends of its load balancer that this node cannot reach.
-    unreachable_backends: BTreeSet<String>,
 }
 
 impl Bridge {
@@ -140,7 +138,6 @@ impl Bridge {
             groups: BTreeMap::new(),
             paths: Paths::default(),
             withdrawn_at: BTreeMap::new(),
-            unreachable_backends: BTreeSet::new(),
         }
     }
 
@@ -183,18 +180,6 @@ impl Bridge {
         }
     }
 
-    /// Records the backends that this node cannot reach.
-    pub fn on_backends_tested(&mut self, unreachable: BTreeSet<String>) {
-        self.unreachable_backends = unreachable;
-    }
-
-    /// A backend that only `peer` cannot reach. Its clients are better off waiting for a stall to end (rule: stalled queue).
-    #[must_use]
-    pub fn missing_backend(&self, peer: NodeId) -> Option<&String> {
-        let mut unreachable = self.peers.get(&peer)?.unreachable_backends();
-        unreachable.find(|backend| !self.unreachable_backends.contains(*backend))
-    }
-
     /// Records how many connections this node serves for the group's master.
     pub fn on_serving(&mut self, group: GroupId, connections: u32) {
         self.groups.entry(group).or_default().is_serving = connections > 0;
@@ -219,9 +204,6 @@ impl Bridge {
         drain_time: Duration,
     ) -> Plan {
         let view = &status.bridge;
-        let mut substitutes = view.substitutes.clone();
-        substitutes.retain(|node| self.missing_backend(*node).is_none());
-
         let known = |node: &NodeId| self.peers.get(node).cloned().unwrap_or_default();
         let group = self.groups.entry(status.group).or_default();
         let unchanged_for = now.since(group.track_ownership(now, status));
@@ -234,12 +216,12 @@ impl Bridge {
         // Connections that this node cannot accept go to the best peer with a working tunnel (rule: bridge).
         let is_usable = |node: &&NodeId| known(node).tunnel(status.group) == Tunnel::Working;
         let blocked_paths = |node: &&NodeId| self.paths.blocked(status.group, **node).count();
-        let preferred_first = substitutes.iter().chain(&view.successors);
+        let preferred_first = view.substitutes.iter().chain(&view.successors);
         let best = preferred_first.filter(is_usable).min_by_key(blocked_paths);
         // Serving most clients is better than refusing all of them (rule: hung worker).
         let last_resort = peers.iter().filter(|it| group.partly_hung.contains(it)).find(is_usable);
         let next = best.or(last_resort).filter(|_| view.may_receive);
-        let diverts = view.is_failing || next.is_some_and(|it| substitutes.contains(it));
+        let diverts = view.is_failing || next.is_some_and(|it| view.substitutes.contains(it));
         if diverts {
             group.activity.on_diverting(now);
         }

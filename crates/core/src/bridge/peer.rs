@@ -1,6 +1,6 @@
 //! Tracks whether connections can pass between this node and a peer (rule: tunnel test).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use vipward_faults::fault;
 
@@ -17,8 +17,6 @@ pub struct Report {
     pub groups: BTreeMap<GroupId, Option<u32>>,
     /// Why the peer cannot set up or update its bridge.
     pub problem: Option<String>,
-    /// The backends of its load balancer that the peer cannot reach.
-    pub unreachable_backends: BTreeSet<String>,
 }
 
 /// Why connections cannot pass between this node and a peer.
@@ -79,10 +77,6 @@ impl Peer {
     /// Whether the peer's daemon responds, and at most the latest probe is still on its way.
     pub(super) fn is_up(&self) -> bool {
         self.is_responding && self.unanswered_probes <= 1
-    }
-
-    pub(super) fn unreachable_backends(&self) -> impl Iterator<Item = &String> {
-        self.report.iter().flat_map(|it| &it.unreachable_backends)
     }
 
     fn lacks(&self, group: GroupId) -> bool {

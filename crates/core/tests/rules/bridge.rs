@@ -378,24 +378,6 @@ fn suspicion_diverts_only_to_a_substitute_and_is_no_crash_loop() {
 }
 
 #[test]
-fn suspicion_does_not_divert_to_a_peer_that_reaches_fewer_backends() {
-    let mut bench = Bench::settled();
-    bench.status.bridge.substitutes = vec![B];
-    let report = Report {
-        groups: [(GROUP, None)].into(),
-        unreachable_backends: ["app:80".to_owned()].into(),
-        problem: None,
-    };
-
-    bench.bridge.on_report(B, bench.now, Some(report.clone()));
-    let plan = bench.plan();
-    assert_eq!((plan.divert, plan.peers[&B].next), (Remove, Renew));
-
-    bench.bridge.on_backends_tested(report.unreachable_backends);
-    assert_eq!(bench.plan().divert, Renew);
-}
-
-#[test]
 fn blocked_replies_prevent_a_drain_but_do_not_reset_bridged_connections() {
     let path = Path { group: GROUP, peer: B, vip: 1, port: 80 };
 

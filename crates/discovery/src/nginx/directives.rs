@@ -1,8 +1,7 @@
-//! Interprets the directives of nginx that name a listener, a backend or a file, and ignores all others.
+//! Interprets the directives of nginx that name a listener or a file, and ignores all others.
 
 use std::path::{Path, PathBuf};
 
-use super::backends::Backends;
 use super::certificates::Certificates;
 use super::root_route::RootRoute;
 use super::syntax::{Statement, Statements};
@@ -35,14 +34,12 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
         open_files: Vec::new(),
         blocks: Vec::new(),
         server: Server::default(),
-        backends: Backends::default(),
         certificates: Certificates::default(),
         limits_requests: false,
     };
     parser.text(command_line);
     parser.file(main);
 
-    parser.reader.backends = parser.backends.finish();
     for declared in &mut parser.reader.declared {
         declared.frontend.counts_requests = parser.limits_requests;
     }
@@ -64,7 +61,6 @@ struct Parser<'a> {
     open_files: Vec<PathBuf>,
     blocks: Vec<String>,
     server: Server,
-    backends: Backends,
     /// The settings outside the `server` blocks.
     certificates: Certificates,
     limits_requests: bool,
@@ -114,8 +110,6 @@ impl Parser<'_> {
                     let name = words.first().cloned().unwrap_or_default();
                     if name == "server" {
                         self.server = Server::default();
-                    } else if name == "upstream" {
-                        self.backends.enter_upstream(words.get(1).map_or("", String::as_str));
                     } else if name == "location"
                         && self.blocks.last().is_some_and(|it| it == "server")
                     {
@@ -152,7 +146,6 @@ impl Parser<'_> {
                     || name.starts_with("content_by_")
                     || ["root", "alias", "try_files"].contains(&name);
                 self.server.root.directive(&self.blocks, name, arguments);
-                self.backends.directive(name, arguments);
                 self.output(name, first);
                 self.input(name, arguments);
             }

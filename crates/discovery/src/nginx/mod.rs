@@ -1,6 +1,5 @@
 //! Locates the configuration of nginx, from its command line and the options with which it was built.
 
-pub(crate) mod backends;
 mod certificates;
 pub(crate) mod directives;
 mod root_route;

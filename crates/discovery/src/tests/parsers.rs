@@ -58,21 +58,6 @@ fn nginx_listeners_are_found_among_lua_code_and_tables() {
 }
 
 #[test]
-fn nginx_backends_exclude_upstream_names_variables_and_servers_that_are_down() {
-    let text = "http { map $a $b { server x; }
-        server { proxy_pass http://App$request_uri; proxy_pass https://b.test/$uri; proxy_pass http://$b:81;
-                 proxy_pass http://unix:/run/a.sock:/x; fastcgi_pass [::1]:9000; }
-        upstream app { server app:8080 backup; server 10.0.0.2 down; server 10.0.0.3; } }";
-    let found = Tree::new(&[("main", text)]).read_nginx("main");
-
-    let backends: Vec<_> = found.backends.iter().map(ToString::to_string).collect();
-    assert_eq!(
-        backends,
-        ["10.0.0.3:80", "[::1]:9000", "app:8080", "b.test:443", "unix:/run/a.sock"]
-    );
-}
-
-#[test]
 fn only_a_backend_for_the_root_path_counts_as_forwarding() {
     for (server, expected) in [
         ("location / { location /a { return 404; } proxy_pass http://b; }", true),

@@ -12,7 +12,6 @@ use vipward_core::bridge::{self, Bridge, RENEW_INTERVAL};
 use vipward_core::{GroupId, GroupStatus, Input, NodeId, PeerStatus, RoleName, Timestamp};
 use vipward_sys::clock;
 
-use super::backends::BackendTests;
 use super::elements::{self, Changes};
 use super::forwarding::Forwarding;
 use super::kernel::{Endpoint, Installed, Kernel, KernelError};
@@ -52,7 +51,6 @@ pub(super) struct Published {
     pub(super) partly_hung: BTreeSet<GroupId>,
     /// See [`Report::restricted_services`].
     pub(super) restricted_services: BTreeSet<(u32, u16)>,
-    pub(super) unreachable_backends: BTreeSet<String>,
 }
 
 /// The result of a request: the peer, when it was asked, and its report.
@@ -77,7 +75,6 @@ pub(super) struct Adapter<A> {
     reports: BTreeMap<NodeId, Report>,
     requests: JoinSet<Response>,
     path_tests: PathTests,
-    backend_tests: Option<BackendTests>,
     /// The last value of each counter.
     counters: BTreeMap<String, u64>,
     /// The changes that were written since the last renewal was due.
@@ -107,7 +104,6 @@ impl<A: BridgeContext> Adapter<A> {
             reports: BTreeMap::new(),
             requests: JoinSet::new(),
             path_tests: PathTests::new(),
-            backend_tests: None,
             counters: BTreeMap::new(),
             written: None,
         }
@@ -163,7 +159,6 @@ impl<A: BridgeContext> Adapter<A> {
             self.update().await;
             if is_renewal {
                 self.test_peers();
-                self.note_backends();
             }
             if let Some(group) = prepared {
                 let _ = self.core.send(Input::Prepared { group }).await; // The core may have stopped.
@@ -191,10 +186,6 @@ impl<A: BridgeContext> Adapter<A> {
 
         (self.settings, self.repair_at) = (settings, Timestamp::default());
         self.reports.retain(|peer, _| self.settings.peer(*peer).is_some());
-
-        let running = self.backend_tests.take();
-        let start = || BackendTests::spawn(Arc::clone(&self.daemon));
-        self.backend_tests = self.settings.diverts_stalls.then(|| running.unwrap_or_else(start));
 
         if self.settings.groups.is_empty() {
             (self.bridge, self.kernel_error) = (Bridge::new(clock::now()), None);
@@ -233,14 +224,6 @@ impl<A: BridgeContext> Adapter<A> {
                 self.bridge.on_standing(clock::now(), peer.node, standing);
             }
         }
-    }
-
-    fn note_backends(&mut self) {
-        let tests = self.backend_tests.as_ref();
-        let unreachable = tests.map(BackendTests::unreachable).unwrap_or_default();
-
-        self.published.send_modify(|it| it.unreachable_backends.clone_from(&unreachable));
-        self.bridge.on_backends_tested(unreachable);
     }
 
     /// Precedes the plans, which keep the reply path of these connections open.
@@ -320,11 +303,7 @@ impl<A: BridgeContext> Adapter<A> {
             let groups = self.settings.groups.iter();
             let counts =
                 groups.filter_map(|it| Some((it.id, report.groups.get(&it.name)?.connections)));
-            bridge::Report {
-                groups: counts.collect(),
-                problem: report.problem.clone(),
-                unreachable_backends: report.unreachable_backends.clone(),
-            }
+            bridge::Report { groups: counts.collect(), problem: report.problem.clone() }
         };
         self.bridge.on_report(peer, asked_at, report.as_ref().map(summarize));
         for group in &self.settings.groups {

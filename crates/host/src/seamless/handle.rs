@@ -24,9 +24,6 @@ const COUNT_INTERVAL: Duration = Duration::from_millis(250);
 /// the rules of an earlier daemon may still work.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The space for the names of backends in a report, which must fit into one message.
-const MAX_BACKEND_BYTES: usize = 8 << 10;
-
 /// The running bridge.
 #[derive(Clone)]
 pub struct Handle {
@@ -70,14 +67,8 @@ impl Handle {
 
     /// This node's encoded report for a peer, with its connections if `counts`. `None` while the bridge is being set up.
     pub async fn report(&self, counts: bool) -> Option<Vec<u8>> {
-        let Published {
-            installed,
-            problem,
-            partly_hung,
-            restricted_services,
-            mut unreachable_backends,
-            ..
-        } = self.published.borrow().clone();
+        let Published { installed, problem, partly_hung, restricted_services, .. } =
+            self.published.borrow().clone();
         let Some((layout, endpoint)) = installed else {
             let has_failed =
                 problem.is_some() && clock::now().since(self.started_at) >= SETUP_TIMEOUT;
@@ -113,23 +104,9 @@ impl Handle {
             );
         }
 
-        let mut bytes = 0;
-        unreachable_backends.retain(|name| {
-            bytes += name.len();
-            bytes <= MAX_BACKEND_BYTES
-        });
-
         let endpoint = Some((endpoint.address, endpoint.mtu));
         Some(
-            Report {
-                endpoint,
-                groups,
-                problem,
-                answers_tests: true,
-                restricted_services,
-                unreachable_backends,
-            }
-            .encode(),
+            Report { endpoint, groups, problem, answers_tests: true, restricted_services }.encode(),
         )
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use vipward_config::{self as config, CheckKind, Config};
+use vipward_config::{self as config, Config};
 use vipward_core::bridge::Path;
 use vipward_core::{GroupId, NodeId, VipSet};
 
@@ -29,8 +29,6 @@ pub(super) struct Settings {
     pub(super) groups: Vec<Group>,
     /// The other load balancers of all groups.
     pub(super) peers: Vec<Peer>,
-    /// Whether a check may divert new connections on a mere suspicion.
-    pub(super) diverts_stalls: bool,
 }
 
 /// A hash of a name. It identifies kernel objects, which outlive the IDs of one process.
@@ -213,10 +211,7 @@ impl Settings {
             slot,
         });
 
-        let watches_queues = |it: &config::Check| matches!(it.kind, CheckKind::AcceptQueue { .. });
-
         Self {
-            diverts_stalls: !groups.is_empty() && config.checks.iter().any(watches_queues),
             owner: Owner::of(config),
             me: NameKey::of(name),
             name: name.into(),

@@ -10,7 +10,6 @@
 //! set elements, which [`vipward_core::bridge`] derives and `adapter.rs` renews.
 
 mod adapter;
-mod backends;
 mod clients;
 mod coverage;
 mod elements;
@@ -32,7 +31,6 @@ mod tests;
 mod ufw;
 mod wire;
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 pub use handle::{Handle, spawn};
@@ -40,7 +38,6 @@ pub(crate) use routing::remove as remove_routing;
 pub(crate) use rules::TABLES;
 pub use status::{BridgeStatus, DrainProgress, GroupBridge};
 use vipward_core::{GroupId, NodeId, Status};
-use vipward_discovery::Backend;
 
 use crate::Reset;
 
@@ -57,8 +54,6 @@ pub trait BridgeContext: Send + Sync + 'static {
         tunnel: Ipv4Addr,
         counts: bool,
     ) -> impl Future<Output = Option<Vec<u8>>> + Send;
-    /// The backends of the load balancer, as it was last discovered.
-    fn backends(&self) -> BTreeSet<Backend>;
     /// Counts new connections that a peer has accepted in this node's place.
     fn count_bridged(&self, group: GroupId, connections: u64);
     /// Records a completed period of bridging in the event log.

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use vipward_core::bridge::{Bridge, PeerProblem};
 use vipward_core::{GroupId, GroupStatus, Input, NodeId, ProblemSource, RoleName, Timestamp};
-use vipward_manifest::printable;
 use vipward_sys::clock;
 
 use super::kernel::Installed;
@@ -110,13 +109,6 @@ impl Publisher {
 
             if let Some(installed) = installed {
                 status.describe_coverage(group, installed);
-            }
-            if let Some(peer) = next
-                && let Some(backend) = bridge.missing_backend(peer.id)
-            {
-                let reason =
-                    format!("{} cannot reach the backend {}", peer.name, printable(backend));
-                status.not_bridged.push(format!("brief stalls ({reason})"));
             }
             if bridge.is_crash_loop(now, group.id) {
                 crash_loops.push(describe_crash_loop(&group.name));

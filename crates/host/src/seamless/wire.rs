@@ -26,9 +26,6 @@ pub(super) struct Report {
     /// The VIPs, by number, and ports whose path tests pass only with a real client's address. A standby cannot test them.
     #[serde(default)]
     pub(super) restricted_services: BTreeSet<(u32, u16)>,
-    /// Some of the backends that the node cannot reach.
-    #[serde(default)]
-    pub(super) unreachable_backends: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -83,6 +80,12 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_report_with_the_backend_test_of_0_3_0_is_accepted() {
+        let body = br#"{"bridge":{"endpoint":null,"groups":{},"problem":null,"unreachable_backends":["app:80"]}}"#;
+        assert_eq!(Report::decode(body), Report::default());
+    }
 
     #[test]
     fn the_previous_release_and_this_one_reject_each_other() {
