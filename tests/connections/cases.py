@@ -39,10 +39,12 @@ def connect(server: Node, vips: tuple[str, ...] = CLOUD_VIPS) -> list[socket.soc
     return clients
 
 
-def connect_through_bridge(cluster: Cluster, master: Node, standby: Node) -> list[socket.socket]:
+def connect_through_bridge(
+    cluster: Cluster, master: Node, standby: Node, vips: tuple[str, ...] = CLOUD_VIPS
+) -> list[socket.socket]:
     master.set_listening(is_listening=False)
     cluster.wait_until_served_by(standby)
-    clients = connect(standby)
+    clients = connect(standby, vips)
 
     master.set_listening(is_listening=True)
     cluster.wait_until_served_by(master)
@@ -226,12 +228,56 @@ def a_failback_resets_a_client_that_has_reused_a_port(cluster: Cluster, *_: Node
             cluster.wait("the client is reset", lambda: select.select([client], [], [], 0)[0])
 
 
+def request_from_backend(client: socket.socket, backend: socket.socket) -> socket.socket:
+    """Returns the backend's connection, on which the response is due."""
+    client.sendall(b"GET /backend HTTP/1.1\r\nHost: service\r\n\r\n")
+    backend.settimeout(60)
+    return backend.accept()[0]
+
+
+def clients_leave_a_failing_node_between_requests(cluster: Cluster, master: Node, standby: Node) -> None:
+    # After a move, the short drain time would reset the connections too.
+    idle, busy, pending, download, *others = connect_through_bridge(cluster, master, standby, 2 * CLOUD_VIPS)
+    chunks = 4 * STALL_SECONDS * cluster.slowdown
+    time.sleep(0.2)  # The backend's requests must not appear to be the idle clients'.
+
+    with socket.create_server(BACKEND) as backend, logging_resets(cluster, standby, "check-failed", 6):
+        # A request that follows a response immediately looks answered, as after a TLS session ticket.
+        require_served([pending], standby)
+        with request_from_backend(pending, backend) as slow, request_from_backend(download, backend) as source:
+            source.sendall(f"HTTP/1.0 200 OK\r\nContent-Length: {chunks}\r\n\r\n".encode())
+            (standby.directory / "unhealthy").touch()
+
+            for _ in range(chunks):
+                source.sendall(b"x")
+                with contextlib.suppress(ConnectionError):
+                    require_served([busy], standby)
+                time.sleep(0.25)
+
+            require(standby.sockets() == 2, f"{standby.sockets()} connections remain instead of 2")
+            slow.sendall(b"HTTP/1.0 200 OK\r\nContent-Length: 4\r\n\r\nslow")
+            require(response_body(pending) == b"slow", "the pending request was not answered")
+            require(response_body(download) == b"x" * chunks, "the download is incomplete")
+
+        wait_for_resets(cluster, [idle, pending, download, *others], standby)
+
+    busy.close()
+    (standby.directory / "unhealthy").unlink()
+
+
 def clients_are_released_from_a_hung_load_balancer(cluster: Cluster, master: Node, standby: Node) -> None:
     clients = connect_through_bridge(cluster, master, standby)
-    with logging_resets(cluster, standby, "hung"):
+    unread, pending, _idle = clients
+    time.sleep(0.2)  # The backend's request must not appear to be the idle client's.
+
+    with (
+        socket.create_server(BACKEND) as backend,
+        request_from_backend(pending, backend),
+        logging_resets(cluster, standby, "hung", 2),
+        logging_resets(cluster, standby, "check-failed", 1),
+    ):
         os.killpg(standby.nginx.pid, signal.SIGSTOP)
-        cluster.wait("the check fails", lambda: not master.status()["bridges"][0]["to"])
-        clients[0].sendall(REQUEST)
+        unread.sendall(REQUEST)
         wait_for_resets(cluster, clients, standby)
     os.killpg(standby.nginx.pid, signal.SIGCONT)
 
@@ -239,14 +285,15 @@ def clients_are_released_from_a_hung_load_balancer(cluster: Cluster, master: Nod
 def a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload(
     cluster: Cluster, master: Node, standby: Node
 ) -> None:
-    download, upload, _ = connect_through_bridge(cluster, master, standby)
+    download, upload, paused = connect_through_bridge(cluster, master, standby)
     body = b"x" * TRANSFER_BYTES
     header = f"Content-Length: {len(body)}\r\n\r\n".encode()
 
     with socket.create_server(BACKEND) as backend, ThreadPoolExecutor() as threads:
-        backend.settimeout(60)
-        download.sendall(b"GET /backend HTTP/1.1\r\nHost: service\r\n\r\n")
-        source = backend.accept()[0]
+        paused_source = request_from_backend(paused, backend)
+        time.sleep(0.2)  # Separates the response from the request, and both from the other requests.
+        paused_source.sendall(b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\na")
+        source = request_from_backend(download, backend)
         threads.submit(source.sendall, b"HTTP/1.0 200 OK\r\n" + header + body)
         threads.submit(upload.sendall, b"PUT /backend HTTP/1.1\r\nHost: service\r\n" + header + body)
         sink = backend.accept()[0]
@@ -254,6 +301,10 @@ def a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload(
         standby.nginx.send_signal(signal.SIGQUIT)
         cluster.wait("the check fails", lambda: not master.status()["bridges"][0]["to"])
         time.sleep(STALL_SECONDS)
+
+        with paused_source, paused:
+            paused_source.sendall(b"b")
+            require(response_body(paused) == b"ab", "the paused response is incomplete")
 
         with source, sink, sink.makefile("rb") as received, download, upload:
             require(response_body(download) == body, "the download is incomplete")
@@ -367,6 +418,7 @@ CASES = (
     clients_of_the_standbys_own_address_outlast_a_drain,
     a_former_master_closes_its_sockets_on_an_announced_vip,
     a_failback_resets_a_client_that_has_reused_a_port,
+    clients_leave_a_failing_node_between_requests,
     clients_are_released_from_a_hung_load_balancer,
     a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload,
     a_failed_tunnel_ends_its_connections_on_both_nodes,

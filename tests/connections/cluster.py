@@ -45,7 +45,7 @@ nodes = [
   {{ name = "lb-b", links = ["10.0.1.11:7400"], instance_id = "i-011", network_interface_id = "eni-011" }},
   {{ name = "witness", links = ["10.0.1.12:7400"], role = "witness" }},
 ]
-checks = [{{ name = "nginx", http = "http://127.0.0.1:8080/", interval = "{slowdown}s", timeout = "{slowdown}s", rise = 1, fall = 2, fatal = true }}]
+checks = [{{ name = "nginx", http = "http://127.0.0.1:8080/health", interval = "{slowdown}s", timeout = "{slowdown}s", rise = 1, fall = 2, fatal = true }}]
 
 [[groups]]
 name = "web"
@@ -88,6 +88,7 @@ class Node:
                 server {{
                     listen 127.0.0.1:8080; {"listen 80 reuseport; listen [::]:80;" if is_listening else ""}
                     location / {{ return 200 {self.name}; }}
+                    location /health {{ if (-e {self.directory}/unhealthy) {{ return 500; }} return 200; }}
                     location /backend {{ proxy_pass http://{BACKEND[0]}:{BACKEND[1]}; }}
                 }}
             }}

@@ -29,6 +29,8 @@ pub enum ResetReason {
     NotForwarded,
     /// This node's load balancer hangs.
     Hung,
+    /// A health check counts against this node, and the connections were between requests.
+    CheckFailed,
     /// A different node serves the announced VIP.
     VipMoved,
 }
@@ -42,6 +44,7 @@ impl ResetReason {
             Self::TunnelFailed => "tunnel-failed",
             Self::NotForwarded => "not-forwarded",
             Self::Hung => "hung",
+            Self::CheckFailed => "check-failed",
             Self::VipMoved => "vip-moved",
         }
     }

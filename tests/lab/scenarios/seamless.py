@@ -190,7 +190,7 @@ def old_holder_dies(lab):
     told = callers.end()
     demand(len(told["broken"]) >= 50, f"{len(told['broken'])} connections broke, though their machine is dead")
     slowest = max(one["waited"] for one in told["broken"])
-    demand(slowest < 10, f"a caller heard nothing for {slowest:.1f} s")
+    demand(slowest < 5, f"a caller heard nothing for {slowest:.1f} s")
     return f"the last caller knew after {slowest:.1f} s"
 
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::ConnectionSample;
 use super::queues::Queues;
 use crate::protocol::types::Timestamp;
 
@@ -21,21 +22,6 @@ const SUSPECTED_HANG_PERIOD: Duration = Duration::from_secs(10);
 const HUNG_WORKER_PERIOD: Duration = Duration::from_secs(30);
 /// This much unread data indicates an upload, which a working load balancer may throttle.
 const UPLOAD_BYTES: u32 = 16 << 10;
-
-/// The state of one client connection.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ConnectionSample {
-    /// Identifies the socket.
-    pub id: u64,
-    /// Whether the load balancer has accepted the connection.
-    pub is_accepted: bool,
-    /// The received bytes that the load balancer has not read.
-    pub unread: u32,
-    /// The written bytes that the client has not acknowledged.
-    pub undelivered: u32,
-    /// The total number of bytes that the load balancer has read and written.
-    pub transferred: u64,
-}
 
 #[derive(Clone, Copy, Debug)]
 struct History {
@@ -104,7 +90,7 @@ impl HangDetector {
         let previous = std::mem::take(&mut self.connections);
         for sample in connections {
             let before = previous.get(&sample.id);
-            let unchanged = before.filter(|it| it.transferred == sample.transferred);
+            let unchanged = before.filter(|it| it.transferred == sample.transferred());
             if sample.is_accepted && unchanged.is_none() {
                 self.on_sign_of_life(now);
             }
@@ -112,7 +98,7 @@ impl HangDetector {
             let is_waiting = !sample.is_accepted || (sample.unread > 0 && sample.undelivered == 0);
             let since = unchanged.and_then(|it| it.waiting_since).unwrap_or(now);
             let history = History {
-                transferred: sample.transferred,
+                transferred: sample.transferred(),
                 waiting_since: is_waiting.then_some(since),
                 is_upload: sample.unread >= UPLOAD_BYTES || before.is_some_and(|it| it.is_upload),
             };

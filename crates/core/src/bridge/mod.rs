@@ -6,10 +6,12 @@
 
 mod activity;
 mod drain;
+mod eviction;
 mod hang;
 mod path;
 mod peer;
 mod queues;
+mod sample;
 mod stall;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +20,13 @@ use std::time::Duration;
 use activity::Activity;
 use drain::{Conditions, Drains};
 pub use drain::{Cut, Drain};
-pub use hang::{ConnectionSample, HangDetector};
+pub use eviction::Eviction;
+pub use hang::HangDetector;
 use path::Paths;
 pub use path::{Blockage, Path, PathState, Stage, TestOutcome};
 use peer::{Peer, Tunnel};
 pub use peer::{PeerProblem, Report};
+pub use sample::ConnectionSample;
 pub use stall::{QUEUE_SAMPLE_INTERVAL, QueueState, StallDetector};
 use vipward_faults::fault;
 
@@ -31,6 +35,8 @@ use crate::protocol::types::{GroupId, NodeId, Standing, Term, Timestamp};
 
 /// The interval at which nftables set elements are renewed, tunnels are probed, and peers are asked for their state.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of the probes to a peer whose host may have died.
+pub const FAST_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an element of the bridge's nftables sets lasts without a renewal. Long enough for a restart of the daemon.
 pub const ELEMENT_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long an element of the `settled` set, which lets replies go directly to clients, lasts without a renewal. It is
@@ -79,7 +85,7 @@ pub struct Plan {
     pub elsewhere: Action,
     /// Set while this node accepts the new client connections that peers forward through the tunnel.
     pub willing: Action,
-    /// Set while a fatal health check fails or suspects a hang, so that new connections go to a peer even if a local
+    /// Set while a health check counts against this node or suspects a hang, so that new connections go to a peer even if a local
     /// socket is listening.
     pub divert: Action,
     /// Set while only a suspicion diverts new connections. A peer's refusal is then withheld from the client, which tries
@@ -149,6 +155,17 @@ impl Bridge {
     /// Records that a probe packet came back from `peer`, which shows that the tunnel works.
     pub fn on_probe_returned(&mut self, peer: NodeId) {
         self.peers.entry(peer).or_default().on_probe_returned();
+    }
+
+    /// Records whether the heartbeats of `peer` arrive.
+    pub fn on_reachability(&mut self, peer: NodeId, is_reachable: bool) {
+        self.peers.entry(peer).or_default().on_reachability(is_reachable);
+    }
+
+    /// Whether the host of `peer` may have died, so that it is probed every [`FAST_PROBE_INTERVAL`] (rule: tunnel test).
+    #[must_use]
+    pub fn needs_fast_probe(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(Peer::needs_fast_probe)
     }
 
     /// Records the bridge state that was requested from `peer` at `asked_at`; `None` if its daemon did not respond.

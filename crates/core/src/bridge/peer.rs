@@ -46,6 +46,7 @@ pub(super) struct Peer {
     /// kernel rules keep working.
     report: Option<Report>,
     is_responding: bool,
+    has_heartbeats: bool,
     unanswered_probes: u8,
     has_returned_probe: bool,
 }
@@ -57,6 +58,21 @@ impl Peer {
 
     pub(super) fn on_probe_returned(&mut self) {
         (self.unanswered_probes, self.has_returned_probe) = (0, true);
+    }
+
+    /// The end of the heartbeats counts as one lost probe. It is no proof, because the peer's kernel needs no daemon.
+    pub(super) fn on_reachability(&mut self, is_reachable: bool) {
+        if self.has_heartbeats && !is_reachable {
+            self.unanswered_probes = self.unanswered_probes.max(1);
+        }
+        self.has_heartbeats = is_reachable;
+    }
+
+    /// Includes the wait for the last probe, so that a plan follows it promptly.
+    #[fault(DeadHostProbedSlowly = false)]
+    pub(super) fn needs_fast_probe(&self) -> bool {
+        let is_undecided = (1..=MAX_UNANSWERED_PROBES).contains(&self.unanswered_probes);
+        !self.has_heartbeats && self.has_returned_probe && is_undecided
     }
 
     pub(super) fn on_report(&mut self, report: Option<Report>) {

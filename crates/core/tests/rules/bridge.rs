@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use vipward_core::bridge::{
-    Action, Blockage, Bridge, Cut, Path, PeerProblem, Plan, RENEW_INTERVAL, Report, TestOutcome,
+    Action, Blockage, Bridge, Cut, FAST_PROBE_INTERVAL, Path, PeerProblem, Plan, RENEW_INTERVAL,
+    Report, TestOutcome,
 };
 use vipward_core::*;
 
@@ -197,6 +198,33 @@ fn drain_continues_if_peer_daemon_dies_but_ends_if_peer_host_dies() {
     bench.tunnels = vec![C];
     assert_eq!(holds(&bench.pass(4))[0], Remove);
     assert_eq!(bench.bridge.drains(GROUP).count(), 0);
+}
+
+#[test]
+fn missing_heartbeats_end_a_drain_quickly_unless_a_probe_returns() {
+    for (lost_probes, expected) in [(0, Renew), (2, Renew), (u32::MAX, Remove)] {
+        let mut bench = Bench::after_move();
+        bench.bridge.on_reachability(B, true);
+        bench.pass(2);
+        bench.bridge.on_probe_sent(B);
+        assert!(!bench.bridge.needs_fast_probe(B));
+        bench.bridge.on_probe_returned(B);
+
+        bench.bridge.on_reachability(B, false);
+        let mut sent = 0;
+        while bench.bridge.needs_fast_probe(B) {
+            bench.bridge.on_probe_sent(B);
+            sent += 1;
+            if sent > lost_probes {
+                bench.bridge.on_probe_returned(B);
+            }
+
+            bench.bridge.on_reachability(B, false);
+            assert!(FAST_PROBE_INTERVAL * sent < Duration::from_millis(500));
+        }
+
+        assert_eq!(holds(&bench.plan())[0], expected, "{lost_probes} lost probes");
+    }
 }
 
 #[test]

@@ -1,13 +1,22 @@
 //! Which connections of a load balancer with a failed check are reset (rule: hung load balancer).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use vipward_core::bridge::{ConnectionSample, HangDetector};
 
 use crate::fixture::at;
 
-const IDLE: ConnectionSample =
-    ConnectionSample { id: 1, is_accepted: true, unread: 0, undelivered: 0, transferred: 500 };
+const IDLE: ConnectionSample = ConnectionSample {
+    id: 1,
+    is_accepted: true,
+    unread: 0,
+    undelivered: 0,
+    read: 100,
+    written: 400,
+    received_ago: Duration::ZERO,
+    sent_ago: Duration::ZERO,
+};
 const REQUEST: ConnectionSample = ConnectionSample { id: 2, unread: 80, ..IDLE };
 const QUEUED: ConnectionSample = ConnectionSample { id: 3, is_accepted: false, ..REQUEST };
 const UPLOAD: ConnectionSample = ConnectionSample { id: 4, unread: 100_000, ..IDLE };
@@ -22,7 +31,7 @@ fn resets<const N: usize>(lengths: &[u32], connections: [ConnectionSample; N]) -
     let mut times = BTreeMap::new();
 
     for (second, length) in (0..60).zip(lengths.iter().cycle()) {
-        open.iter_mut().filter(|it| it.id == ACTIVE.id).for_each(|it| it.transferred += 1);
+        open.iter_mut().filter(|it| it.id == ACTIVE.id).for_each(|it| it.written += 1);
         let reset = detector.observe(at(second * 1000), &[(100, *length)], &open, false);
         open.retain(|it| !reset.contains(&it.id));
         times.extend(reset.into_iter().map(|id| (id, second)));

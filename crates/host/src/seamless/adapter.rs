@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
-use vipward_core::bridge::{self, Bridge, RENEW_INTERVAL};
+use vipward_core::bridge::{self, Bridge, FAST_PROBE_INTERVAL, RENEW_INTERVAL};
 use vipward_core::{GroupId, GroupStatus, Input, NodeId, PeerStatus, RoleName, Timestamp};
 use vipward_sys::clock;
 
@@ -70,6 +70,8 @@ pub(super) struct Adapter<A> {
     unrouted_since: Option<Timestamp>,
     /// When the kernel is checked next.
     repair_at: Timestamp,
+    /// When the next fast probes are due, if a peer needs them.
+    fast_probe_at: Timestamp,
     /// The status of the groups, as the core last reported it.
     groups: Vec<GroupStatus>,
     reports: BTreeMap<NodeId, Report>,
@@ -100,6 +102,7 @@ impl<A: BridgeContext> Adapter<A> {
             kernel_error: None,
             unrouted_since: None,
             repair_at: Timestamp::default(),
+            fast_probe_at: Timestamp::default(),
             groups: Vec::new(),
             reports: BTreeMap::new(),
             requests: JoinSet::new(),
@@ -159,6 +162,8 @@ impl<A: BridgeContext> Adapter<A> {
             self.update().await;
             if is_renewal {
                 self.test_peers();
+            } else if self.fast_probe_at <= clock::now() {
+                self.send_probes(Bridge::needs_fast_probe);
             }
             if let Some(group) = prepared {
                 let _ = self.core.send(Input::Prepared { group }).await; // The core may have stopped.
@@ -175,7 +180,10 @@ impl<A: BridgeContext> Adapter<A> {
         };
         let longest =
             if self.groups.iter().any(diverts) { DIVERT_INTERVAL } else { REPAIR_INTERVAL };
-        self.repair_at.left(clock::now()).min(longest)
+
+        let is_probing = self.settings.peers.iter().any(|it| self.bridge.needs_fast_probe(it.id));
+        let due = if is_probing { self.repair_at.min(self.fast_probe_at) } else { self.repair_at };
+        due.left(clock::now()).min(longest)
     }
 
     async fn configure(&mut self, settings: Settings) {
@@ -208,7 +216,7 @@ impl<A: BridgeContext> Adapter<A> {
             // After the core has stopped, the elements are left to expire.
             if let Some(status) = self.daemon.status().await {
                 self.groups = status.groups;
-                self.note_standings(&status.peers);
+                self.note_peers(&status.peers);
                 self.note_serving();
                 self.apply_plans().await;
                 self.follow_connections();
@@ -218,8 +226,9 @@ impl<A: BridgeContext> Adapter<A> {
         self.publish().await;
     }
 
-    fn note_standings(&mut self, peers: &[PeerStatus]) {
+    fn note_peers(&mut self, peers: &[PeerStatus]) {
         for peer in peers {
+            self.bridge.on_reachability(peer.node, peer.up);
             if let Some(standing) = peer.standing {
                 self.bridge.on_standing(clock::now(), peer.node, standing);
             }
@@ -275,14 +284,25 @@ impl<A: BridgeContext> Adapter<A> {
         }
     }
 
-    /// Sends each peer a probe and a request for its report.
-    fn test_peers(&mut self) {
+    fn send_probes(&mut self, is_due: impl Fn(&Bridge, NodeId) -> bool) {
+        self.fast_probe_at = clock::now() + FAST_PROBE_INTERVAL;
+
         let Some(Installed { layout, .. }) = &self.kernel.installed else { return };
         for peer in &layout.settings.peers {
-            // A probe that cannot be sent counts as lost.
-            let _ = routing::send_probe(layout, peer.slot);
-            self.bridge.on_probe_sent(peer.id);
+            if is_due(&self.bridge, peer.id) {
+                // A probe that cannot be sent counts as lost.
+                let _ = routing::send_probe(layout, peer.slot);
+                self.bridge.on_probe_sent(peer.id);
+            }
+        }
+    }
 
+    /// Sends each peer a probe and a request for its report.
+    fn test_peers(&mut self) {
+        self.send_probes(|_, _| true);
+
+        let Some(Installed { layout, .. }) = &self.kernel.installed else { return };
+        for peer in &layout.settings.peers {
             let is_drained = |status: &GroupStatus| {
                 status.role == RoleName::Master
                     && self.bridge.drains(status.group).any(|(node, _)| node == peer.id)

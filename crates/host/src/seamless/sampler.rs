@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use vipward_core::bridge::{ConnectionSample, HangDetector};
+use vipward_core::bridge::{ConnectionSample, Eviction, HangDetector};
 use vipward_core::{GroupId, Timestamp};
 use vipward_sys::clock;
-use vipward_sys::sock_diag::{Connection, SockDiag, TcpState};
+use vipward_sys::sock_diag::{Connection, Listener, SockDiag, TcpState};
 
 use super::BridgeContext;
 use super::clients::{self, Services};
 use crate::resets::{Reset, ResetReason, with_sockets};
 
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between samples while the load balancer may be hung.
-const HANG_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between samples while a check counts against this node.
+const FAILING_INTERVAL: Duration = Duration::from_millis(250);
 /// Each sample is followed by a pause of this many times its duration, which limits the CPU time on a busy host.
 const PAUSE_FACTOR: u32 = 4;
 /// How long the master may take to apply its decision to stop forwarding.
@@ -33,8 +33,8 @@ pub(super) struct Job {
     pub(super) services: Services,
     /// Whether the master forwards connections to this node.
     pub(super) is_forwarded: bool,
-    /// Whether a fatal check is failing while a different node serves new connections.
-    pub(super) may_hang: bool,
+    /// Whether a check counts against this node while a different node serves new connections.
+    pub(super) is_failing: bool,
     /// Whether only some workers hang.
     pub(super) is_partly_hung: bool,
     pub(super) ending: Option<Ending>,
@@ -51,6 +51,7 @@ pub(super) struct Ending {
 #[derive(Default)]
 struct Sampler {
     detector: HangDetector,
+    eviction: Eviction,
     handled: Option<Ending>,
     count: u32,
     has_warned: bool,
@@ -65,8 +66,8 @@ pub(super) async fn run(
 
     loop {
         let current = jobs.borrow_and_update().clone();
-        let may_hang = current.values().any(|job| job.may_hang);
-        let interval = if may_hang { HANG_INTERVAL } else { COUNT_INTERVAL };
+        let is_failing = current.values().any(|job| job.is_failing);
+        let interval = if is_failing { FAILING_INTERVAL } else { COUNT_INTERVAL };
         let started_at = clock::now();
 
         samplers.retain(|group, _| current.contains_key(group));
@@ -96,7 +97,7 @@ impl Sampler {
         let ending = job.ending.filter(|it| self.handled != Some(*it));
         self.handled = job.ending;
         let idle = Self { handled: self.handled, ..Self::default() };
-        if !job.is_forwarded && !job.may_hang && ending.is_none() {
+        if !job.is_forwarded && !job.is_failing && ending.is_none() {
             return idle;
         }
 
@@ -122,7 +123,14 @@ impl Sampler {
         record: impl Fn(ResetReason, u32),
     ) -> io::Result<()> {
         let now = clock::now();
-        let clients = sockets.connections(|it| job.services.serves(it))?;
+        let listeners = if job.is_failing { sockets.listeners()? } else { Vec::new() };
+        let ports: BTreeSet<u16> = listeners.iter().map(|it| it.local.port()).collect();
+        let has_listener = |it: &Connection| ports.contains(&it.local.port());
+
+        let is_client = |it: &Connection| job.services.serves(it);
+        let is_outgoing = |it: &Connection| job.is_failing && !has_listener(it);
+        let found = sockets.connections(|it| is_client(it) || is_outgoing(it))?;
+        let (mut clients, outgoing): (Vec<_>, Vec<_>) = found.into_iter().partition(is_client);
         self.count = u32::try_from(clients.len()).unwrap_or(u32::MAX);
 
         // A connection that has received a packet since the end is new, or does not depend on the master.
@@ -132,25 +140,36 @@ impl Sampler {
             record(ResetReason::NotForwarded, clients::reset(sockets, dead)?);
         }
 
-        let queues = if job.may_hang { accept_queues(sockets, &job.services)? } else { Vec::new() };
-        let open: Vec<_> = clients.iter().filter(|it| clients::is_open(it)).map(describe).collect();
-        let waiting =
-            BTreeSet::from_iter(self.detector.observe(now, &queues, &open, job.is_partly_hung));
-        let waiting = clients.iter().filter(|it| waiting.contains(&it.cookie));
-        record(ResetReason::Hung, clients::reset(sockets, waiting)?);
+        clients.retain(clients::is_open);
+        let queues = accept_queues(&listeners, &job.services);
+        let waiting = self.detector.observe(now, &queues, &samples(&clients), job.is_partly_hung);
+        record(ResetReason::Hung, reset(sockets, &clients, waiting)?);
+
+        // A load balancer without a listener is stopping gracefully, and one with a hung worker still serves the others' clients.
+        clients.retain(|it| has_listener(it) && !job.is_partly_hung);
+        let evicted = self.eviction.observe(&samples(&clients), &samples(&outgoing));
+        record(ResetReason::CheckFailed, reset(sockets, &clients, evicted)?);
         Ok(())
     }
 }
 
 /// The accept queues of the users who listen on the service's ports. On a quiet site, the only occupied queue may be that
 /// of a separate listener for health checks.
-fn accept_queues(sockets: &mut SockDiag, services: &Services) -> io::Result<Vec<(u64, u32)>> {
-    let listeners = sockets.listeners()?;
+fn accept_queues(listeners: &[Listener], services: &Services) -> Vec<(u64, u32)> {
     let of_service = listeners.iter().filter(|it| services.has_port(it.local.port()));
     let users: BTreeSet<u32> = of_service.map(|it| it.uid).collect();
 
     let of_users = listeners.iter().filter(|it| users.contains(&it.uid));
-    Ok(of_users.map(|it| (it.cookie, it.queued)).collect())
+    of_users.map(|it| (it.cookie, it.queued)).collect()
+}
+
+fn reset(sockets: &mut SockDiag, clients: &[Connection], cookies: Vec<u64>) -> io::Result<u32> {
+    let cookies = BTreeSet::from_iter(cookies);
+    clients::reset(sockets, clients.iter().filter(|it| cookies.contains(&it.cookie)))
+}
+
+fn samples(connections: &[Connection]) -> Vec<ConnectionSample> {
+    connections.iter().map(describe).collect()
 }
 
 fn describe(connection: &Connection) -> ConnectionSample {
@@ -160,6 +179,9 @@ fn describe(connection: &Connection) -> ConnectionSample {
         is_accepted: connection.has_owner,
         unread: connection.unread.saturating_sub(has_fin.into()),
         undelivered: connection.unacknowledged,
-        transferred: connection.transferred,
+        read: connection.read,
+        written: connection.written,
+        received_ago: connection.received_ago,
+        sent_ago: connection.sent_ago,
     }
 }

@@ -111,7 +111,7 @@ impl<A: BridgeContext> Served<A> {
             let job = Job {
                 services: Services::of(group, layout.address),
                 is_forwarded: status.master.is_some_and(forwards),
-                may_hang: status.bridge.is_failing && (is_replaced || is_bridging(group.id)),
+                is_failing: status.bridge.is_failing && (is_replaced || is_bridging(group.id)),
                 is_partly_hung: status.bridge.is_partly_hung,
                 ending: self.endings.get(&group.id).map(|(_, ending)| *ending),
             };

@@ -36,6 +36,7 @@ const INODE: usize = 68;
 const ATTRIBUTES: usize = 72;
 
 // Offsets in `tcp_info`.
+const LAST_DATA_SENT: usize = 44;
 const LAST_DATA_RECEIVED: usize = 52;
 const LAST_ACK_RECEIVED: usize = 56;
 const BYTES_ACKED: usize = 120;
@@ -143,7 +144,8 @@ pub(super) fn connection(socket: &[u8]) -> Option<Connection> {
     let (unread, unacknowledged) = (u32_at(socket, RECEIVE_QUEUE)?, u32_at(socket, SEND_QUEUE)?);
     let read = u64_at(info, BYTES_RECEIVED)?.saturating_sub(unread.into());
     let written = u64_at(info, BYTES_ACKED)?.saturating_add(unacknowledged.into());
-    let silent_ms = u32_at(info, LAST_DATA_RECEIVED)?.min(u32_at(info, LAST_ACK_RECEIVED)?);
+    let age_at = |offset| u32_at(info, offset).map(|millis| Duration::from_millis(millis.into()));
+    let received_ago = age_at(LAST_DATA_RECEIVED)?;
 
     Some(Connection {
         cookie: u64_at(socket, COOKIE)?,
@@ -153,8 +155,11 @@ pub(super) fn connection(socket: &[u8]) -> Option<Connection> {
         has_owner: u32_at(socket, INODE)? != 0,
         unread,
         unacknowledged,
-        transferred: read.saturating_add(written),
-        silent_for: Duration::from_millis(silent_ms.into()),
+        read,
+        written,
+        received_ago,
+        sent_ago: age_at(LAST_DATA_SENT)?,
+        silent_for: received_ago.min(age_at(LAST_ACK_RECEIVED)?),
         id: id(socket)?,
     })
 }

@@ -64,8 +64,14 @@ pub struct Connection {
     pub unread: u32,
     /// The written bytes that the remote end has not acknowledged. A FIN counts as one.
     pub unacknowledged: u32,
-    /// The total number of bytes that the process has read and written.
-    pub transferred: u64,
+    /// The total number of bytes that the process has read.
+    pub read: u64,
+    /// The total number of bytes that the process has written.
+    pub written: u64,
+    /// The time since data last arrived.
+    pub received_ago: Duration,
+    /// The time since data was last sent.
+    pub sent_ago: Duration,
     /// The time since the last data or acknowledgement arrived.
     pub silent_for: Duration,
     id: SocketId,

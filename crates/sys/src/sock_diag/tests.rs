@@ -39,7 +39,7 @@ fn a_connection_is_listed_from_the_accept_queue_until_it_is_destroyed() {
             server.read_exact(&mut [0; 3]).unwrap();
             let accepted = server_end(&mut sockets, 4);
             assert_eq!((accepted.has_owner, accepted.cookie), (true, queued.cookie));
-            assert_eq!(accepted.transferred, queued.transferred + 3);
+            assert_eq!((queued.read, accepted.read, accepted.written), (0, 3, 0));
             assert_eq!(sockets.listeners().unwrap()[0].queued, 0);
             assert!(sockets.unaccepted().unwrap().is_empty());
 
