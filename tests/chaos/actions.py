@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from harness.catalogue import backend
 from harness.catalogue.sites import CLIENT_ACCOUNT, Feature
 
 from .cluster import CONFIG, Cluster
@@ -19,6 +20,8 @@ EC2_WRITES = [
     "ReplaceRoute",
 ]
 EC2_CALLS = [*EC2_WRITES, "DescribeAddresses", "DescribeNetworkInterfaces", "DescribeRouteTables"]
+# Handshakes and the pings of a stream are shorter than a request, so streams survive a backend's failure.
+BACKEND_REQUESTS = f"tcp dport {backend.PORT} ip length > 80"
 
 
 class Effect(enum.Flag):
@@ -39,6 +42,8 @@ class Effect(enum.Flag):
     DRIFT = enum.auto()
     # The node's network is missing for some milliseconds.
     BLIP = enum.auto()
+    # No node can serve requests, so a move would not help.
+    SHARED_OUTAGE = enum.auto()
 
 
 class Symptom(enum.Enum):
@@ -53,6 +58,8 @@ class Symptom(enum.Enum):
     # The node's heartbeats end.
     SILENCE = enum.auto()
     LOST_ROUTE = enum.auto()
+    # The load balancer responds, but only with errors.
+    ERRORS = enum.auto()
 
 
 Body = Callable[[Cluster, str], Iterator[None] | None]
@@ -235,6 +242,21 @@ def lose_api_responses(cluster: Cluster, node: str) -> Iterator[None]:
 @action(Effect.VOTING, Symptom.SILENCE, applies=has_arbiter)
 def hang_store(cluster: Cluster, node: str) -> Iterator[None]:
     yield from fail_calls(cluster, (node,), "store", ["GetObject", "PutObject"], black_hole=True)
+
+
+# Failures of the backend
+
+
+@action(Effect.SERVICE, Symptom.ERRORS)
+def lose_backend(cluster: Cluster, node: str) -> Iterator[None]:
+    with cluster.filtering({node: BACKEND_REQUESTS}, "reject with tcp reset"):
+        yield
+
+
+@action(Effect.SHARED_OUTAGE)
+def fail_shared_backend(cluster: Cluster, _: str) -> Iterator[None]:
+    with cluster.filtering(dict.fromkeys(BALANCERS, BACKEND_REQUESTS), "reject with tcp reset"):
+        yield
 
 
 # The manual's procedures

@@ -13,6 +13,8 @@ CHECK_INTERVAL, CHECK_TIMEOUT, FALL, RISE, GRACE = 1.0, 0.5, 3, 2, 0.5
 ARBITER_LEASE, CALL_TIMEOUT = 5.0, 5.0
 # docs/addresses.md, "A lost default route"
 LOST_ROUTE = 3.0
+# A comparative check also waits for a later run on the peer, and for its report.
+COMPARISON = 2.0
 # How long Debian's unit lets a stopping nginx wait for its connections.
 STOP_TIMEOUT = 5.0
 # An election with its writes to disk, and new connections to the arbiter and the API.
@@ -45,6 +47,8 @@ def detection(layout: Layout, symptom: Symptom) -> float:
             return lease(layout) + heartbeat(layout)
         case Symptom.LOST_ROUTE:
             return LOST_ROUTE
+        case Symptom.ERRORS:
+            return failed_requests + COMPARISON
         case Symptom.NONE:
             return 0.0
 

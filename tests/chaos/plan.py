@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from harness.catalogue.firewalls import FIREWALLS
 from harness.catalogue.sites import Feature, Haproxy, Nginx, Site
@@ -16,6 +16,10 @@ ABSENCES = ["cut_power", "cut_power", "kill_daemon", "enter_maintenance"]
 CHANGES = ["roll_out_release", "roll_out_release", "remove_account"]
 FAILURES = ["kill_balancer", "kill_balancer", "freeze_balancer", "cut_power"]
 PLANNED_MOVES = ["switch_over", "restart_daemon", "enter_maintenance"]
+# These have their own stories, because the judge does not model the waiting periods of a comparative check.
+BACKEND_FAILURES = ["lose_backend", "fail_shared_backend"]
+# The share of the other stories that they replace, except `missed_change`.
+BACKEND_SHARE = 0.08
 
 
 @dataclass(frozen=True)
@@ -75,7 +79,7 @@ class Draft:
     def add_overlapping(self, phase: int, count: int) -> None:
         start = 0.0
         for _ in range(count):
-            action = self._choose(list(ACTIONS))
+            action = self._choose([name for name in ACTIONS if name not in BACKEND_FAILURES])
             node = self.chance.choice(self.layout.nodes if action.on_witness else BALANCERS)
             is_brief = action.can_be_brief and self.chance.random() < 0.4
             seconds = self.chance.choice([0.3, 1.5, 5.0]) if is_brief else None
@@ -114,7 +118,17 @@ def unfinished_change(draft: Draft) -> None:
     draft.add(1, MASTER, [*PLANNED_MOVES, "kill_balancer"])
 
 
-# Each story, and its share of the seeds in percent.
+def master_without_backend(draft: Draft) -> None:
+    draft.add(0, MASTER, ["lose_backend"])
+
+
+def flaky_shared_backend(draft: Draft) -> None:
+    for phase in range(4):
+        draft.add(phase, MASTER, ["fail_shared_backend"], seconds=round(draft.chance.uniform(1, 10), 1))
+
+
+BACKEND_STORIES = [master_without_backend, flaky_shared_backend]
+# Each other story, and its share of the seeds in percent.
 STORIES: dict[Callable[[Draft], None], int] = {
     overlapping_actions: 35,
     missed_change: 25,
@@ -162,11 +176,21 @@ def draw_layout(chance: random.Random) -> Layout:
     )
 
 
+def with_probed_backend(layout: Layout) -> Layout:
+    """`init --probe` writes a comparative check for the first group. A password would keep its request from the backend."""
+    site = type(layout.site)(layout.site.features & ~Feature.PASSWORDS | Feature.BACKENDS)
+    return replace(layout, site=site, imported=False, second_group=False, probe=True)
+
+
 def draw(seed: int, selection: str | None = None) -> Plan:
     """`selection` lists the numbers of the steps to keep, such as "0,2"."""
     chance = random.Random(seed)
     draft = Draft(chance, draw_layout(chance))
     (story,) = chance.choices(list(STORIES), list(STORIES.values()))
+
+    # A separate random stream keeps the plans of the other seeds independent of this share.
+    if story is not missed_change and random.Random(f"backend {seed}").random() < BACKEND_SHARE:
+        draft, story = Draft(chance, with_probed_backend(draft.layout)), chance.choice(BACKEND_STORIES)
     story(draft)
 
     return Plan(

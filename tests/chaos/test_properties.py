@@ -86,6 +86,24 @@ class PropertyTests(unittest.TestCase):
     def assert_violates(self, history: History, *names: str) -> None:
         self.assertEqual({finding.name for finding in evaluate(history) if finding.violation}, set(names))
 
+    def test_a_master_without_its_backend_must_be_replaced(self) -> None:
+        for outage, violated in [(5, []), (7, ["outage"])]:
+            history = failover(LAN, outage)
+            cause = healthy(LAN, ("lose_backend", "lb-a", 20, END))
+            self.assert_violates(replace(history, plan=cause.plan, periods=cause.periods), *violated)
+
+    def test_an_outage_of_the_shared_backend_must_move_and_cut_nothing(self) -> None:
+        history = healthy(LAN, ("fail_shared_backend", "lb-a", 10, 18))
+        history.inspections.update(
+            {node: requests({0: answer(node), 10: LOST, 18: answer(node)}) for node in BALANCERS}
+        )
+        history.requests["web", 80] = history.inspections["lb-a"]
+        self.assert_violates(history)
+
+        history.owners["web"].append((15, "lb-b"))
+        history.sessions["stream"].append(Session(0, cut=15))
+        self.assert_violates(history, "moves", "streams")
+
     def test_detection_must_not_be_three_times_slower(self) -> None:
         self.assert_violates(failover(LAN, 0.6))
         self.assert_violates(failover(LAN, 1.6), "outage")

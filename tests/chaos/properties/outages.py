@@ -139,6 +139,9 @@ def bridge_refuses_nothing(history: History, situations: Situations) -> Iterator
 
 
 def no_harm(history: History) -> Iterator[Finding]:
+    if history.plan.affected(Effect.SHARED_OUTAGE):
+        return
+
     for (group, port), samples in history.requests.items():
         if not must_lose_nothing(history.plan, history.plan.layout.first_owners[group]):
             continue

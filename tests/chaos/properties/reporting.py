@@ -54,7 +54,8 @@ def permitted_lag(history: History) -> float:
         return LAG_WITH_API_FAULTS
 
     layout = history.plan.layout
-    return max(budgets.detection(layout, symptom) for symptom in Symptom) + budgets.for_recovery(layout, [])
+    symptoms = set(Symptom) - {Symptom.ERRORS} | {step.action.symptom for step in history.plan.steps}
+    return max(budgets.detection(layout, symptom) for symptom in symptoms) + budgets.for_recovery(layout, [])
 
 
 def status_agrees_with_client(history: History, situations: Situations) -> Iterator[Finding]:
