@@ -8,6 +8,8 @@ from world import OWN_SECONDARY, PUBLIC
 
 VIPS = {"Elastic IP": PUBLIC[0], "Secondary IP": "10.0.1.50"}
 PRIORITIES = ({"lb-a": 200, "lb-b": 190}, {"lb-a": 190, "lb-b": 200})
+# The request of the comparative check that `init --probe` writes, and of keepalived's weighted check.
+SITE_URL, SITE_TIMEOUT_SECONDS = "http://127.0.0.1:80/", 1
 HEARTBEAT_MS: int = CLOUD_DEFAULTS["heartbeat_ms"]
 
 
@@ -25,7 +27,7 @@ def active_active(seamless: bool) -> tuple[Group, ...]:
     )
 
 
-def vipward_settings(groups: tuple[Group, ...]) -> Settings:
+def vipward_settings(groups: tuple[Group, ...], *, checks_site: bool = False) -> Settings:
     seamless = groups[0].keys["seamless"]
     request = {"url": "http://127.0.0.1:80/", "headers": {"Content-Length": "vipward-check"}, "status": [400]}
     checks = [
@@ -34,6 +36,8 @@ def vipward_settings(groups: tuple[Group, ...]) -> Settings:
     ]
     if seamless:
         checks.append({"name": "nginx-queue", "accept_queue": [80, 443], "fatal": True})
+    if checks_site:
+        checks.append({"name": "site", "http": SITE_URL, "timeout": f"{SITE_TIMEOUT_SECONDS}s", "comparative": True})
 
     # `Settings.consistency` would also start the lab's own file monitor, which only the history checker needs.
     files = ["/etc/nginx/nginx.conf", "/etc/nginx/conf.d/*"]

@@ -4,6 +4,7 @@ import shutil
 import stat
 import subprocess
 
+from clusters import SITE_TIMEOUT_SECONDS, SITE_URL
 from configuration import Group  # type: ignore[attr-defined]
 from host import CLEAN, Host, Service
 from lab import Lab  # type: ignore[attr-defined]
@@ -29,6 +30,16 @@ vrrp_script http {{
     fall 1
 }}
 """
+# The timing of vipward's comparative check. The weight exceeds the difference between the priorities, and requires preemption.
+SITE_CHECK = """\
+vrrp_script site {{
+    script "{curl} -sf -o /dev/null --max-time {timeout} {url}"
+    interval 1
+    fall 3
+    rise 2
+    weight -20
+}}
+"""
 INSTANCE = """\
 vrrp_instance {group} {{
     state BACKUP
@@ -50,6 +61,7 @@ vrrp_instance {group} {{
     }}
     track_script {{
         http
+        {site}
     }}
     notify_master {hook}
 }}
@@ -74,11 +86,14 @@ def hook_text(lab: Lab, host: Host, group: Group) -> str:
     return text + "wait\n"
 
 
-def install(lab: Lab, interval_seconds: float) -> None:
+def install(lab: Lab, interval_seconds: float, *, checks_site: bool = False) -> None:
     """In the place of each balancer's daemon."""
     for host in lab.balancers:
         peer = next(other for other in lab.balancers if other is not host)
         text = CONFIGURATION.format(name=host.name, exited=host.directory / EXITED, curl=shutil.which("curl"))
+        if checks_site:
+            text += SITE_CHECK.format(curl=shutil.which("curl"), timeout=SITE_TIMEOUT_SECONDS, url=SITE_URL)
+
         for number, group in enumerate(lab.settings.groups, 251):
             hook = host.directory / f"notify-{group.name}"
             hook.write_text(hook_text(lab, host, group), encoding="ascii")
@@ -92,7 +107,8 @@ def install(lab: Lab, interval_seconds: float) -> None:
 
             text += INSTANCE.format(
                 group=group.name, number=number, priority=group.priority[host.name], interval=interval_seconds, hook=hook,
-                nopreempt="" if group.keys.get("preempt") else "nopreempt", own=link_address(host.name, 0), peer=link_address(peer.name, 0),
+                nopreempt="" if checks_site or group.keys.get("preempt") else "nopreempt", site="site" if checks_site else "",
+                own=link_address(host.name, 0), peer=link_address(peer.name, 0),
             )  # fmt: skip
 
         configuration = host.directory / "keepalived.conf"
@@ -103,15 +119,17 @@ def install(lab: Lab, interval_seconds: float) -> None:
         host.isolate_processes()  # A hook that is still retrying must not outlive the run.
 
 
-def start(lab: Lab, interval_seconds: float) -> None:
+def start(lab: Lab, interval_seconds: float, *, checks_site: bool = False) -> None:
     """Starts both load balancers, one after the other so that their hooks do not race, and then the client."""
-    install(lab, interval_seconds)
+    install(lab, interval_seconds, checks_site=checks_site)
     addresses = [address for group in lab.settings.groups for address in group.addresses]
     for host in lab.balancers:
         host.nginx.start()
         wait_until("nginx starts", host.files.loads)
         host.start()
         wait_until("keepalived's check passes", lambda on=host: "VRRP_Script(http) succeeded" in log_of(on))
+        if checks_site:
+            wait_until("the site's check passes", lambda on=host: "VRRP_Script(site) succeeded" in log_of(on))
         wait_until("keepalived's hook has moved the VIPs", lambda: all(lab.cloud.holder(address) for address in addresses))
     lab.users.start(*addresses)
 

@@ -59,7 +59,7 @@ class Campaign:
         """The series take turns. Long and short cloud delays alternate, so that a partial result is not biased."""
         for run in sorted(range(self.runs), key=lambda run: min(run, self.runs - 1 - run)):
             for series in self.series[:: -1 if run % 2 else 1]:
-                if run not in self.finished(series):
+                if run < series.runs(self.runs) and run not in self.finished(series):
                     yield series, run
 
     def results(self) -> outage_report.Results:
@@ -95,7 +95,7 @@ def work(campaign: Campaign, directory: Path) -> None:
                 continue
 
             started = now()
-            outcome = run_once(world, series, run, campaign.runs, records)
+            outcome = run_once(world, series, run, series.runs(campaign.runs), records)
             campaign.add(series, run, outcome)
             print(f"   {series.name}, run {run} ({now() - started:.0f} s): {outcome}", file=sys.stderr)
     finally:

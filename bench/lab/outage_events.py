@@ -1,6 +1,8 @@
 """The events of `bench/run --outage`, and the measurement of one run. docs/benchmarks.md describes the method."""
 
+import contextlib
 import os
+import random
 import signal
 import time
 from collections import Counter
@@ -9,6 +11,7 @@ from pathlib import Path
 
 import clusters
 import keepalived
+import proxied_site
 from cloud_profile import REALISTIC
 from clusters import HEARTBEAT_MS, VIPS
 from configuration import Settings  # type: ignore[attr-defined]
@@ -26,6 +29,11 @@ API_OUTAGE_SECONDS = 8  # Outlasts the longest `grace`, so that the new master i
 WORKERS = 8
 WORKER_HANG_SECONDS = 10
 ZONE_LOSS_SECONDS = 3  # Outlasts the election.
+SHARED_OUTAGES = 50
+# The ranges of the length of each such outage, and of the pause after it.
+SHARED_OUTAGE_SECONDS, SHARED_PAUSE_SECONDS = (1, 10), (2, 6)
+# A backend's outages last seconds, and a proxied request costs more CPU time.
+PROXIED_CLIENT_MS = 25
 BOTH_VIPS = "Two Elastic IPs"
 EVENTS = {
     "restart": "nginx is restarted",
@@ -38,6 +46,9 @@ EVENTS = {
     "silence": "The host dies",
     "zone": "The host dies; API down; active-active",
     "planned": "Planned move",
+    "backend": "Only the master loses its backend",
+    "backend-api": f"Only the master loses its backend; API down for {API_OUTAGE_SECONDS} s",
+    "shared-backend": f"The nodes' only backend fails {SHARED_OUTAGES} times",
 }
 # The figures of one run, by the kind of VIP and the figure's name.
 Figures = dict[str, dict[str, float]]
@@ -60,9 +71,21 @@ class Series:
     def name(self) -> str:
         return f"{self.event}-{self.daemon}-{self.interval_ms}ms"
 
+    @property
+    def has_backend(self) -> bool:
+        return self.event in ("backend", "backend-api", "shared-backend")
+
+    def runs(self, requested: int) -> int:
+        """One run of the shared backend's event contains all its repetitions."""
+        return 1 if self.event == "shared-backend" else requested
+
     def settings(self) -> Settings:
         groups = (clusters.active_active if self.event == "zone" else clusters.active_standby)(self.seamless)
-        return clusters.vipward_settings(groups) if self.daemon == "vipward" else Settings(groups=groups)
+        if self.daemon == "vipward":
+            settings = clusters.vipward_settings(groups, checks_site=self.has_backend)
+        else:
+            settings = Settings(groups=groups)
+        return replace(settings, client_ms=PROXIED_CLIENT_MS) if self.has_backend else settings
 
 
 def series_of(event: str, cloud: str) -> list[Series]:
@@ -73,6 +96,11 @@ def series_of(event: str, cloud: str) -> list[Series]:
 
 def measure(series: Series, lab: Lab, lag: float, rest: float) -> Figures:
     """The event happens `rest` seconds after the start. Traffic follows a moved VIP after `lag` seconds."""
+    with proxied_site.backend(lab) if series.has_backend else contextlib.nullcontext():
+        return measure_event(series, lab, lag, rest)
+
+
+def measure_event(series: Series, lab: Lab, lag: float, rest: float) -> Figures:
     master, standby = start(series, lab)
     if series.cloud == "realistic":
         # To serve stale reads, the mock repeats all known reads before a change. Only vipward reads, so without
@@ -87,6 +115,10 @@ def measure(series: Series, lab: Lab, lag: float, rest: float) -> Figures:
         return lose_zone(lab, master, standby)
     if series.event == "worker":
         return hang_worker(series, lab, master)
+    if series.event == "shared-backend":
+        return fail_shared_backend(lab)
+    if series.has_backend:
+        return lose_backend(series, lab, master, standby)
     return measure_outage(series, lab, master, standby)
 
 
@@ -99,7 +131,7 @@ def start(series: Series, lab: Lab) -> tuple[Host, Host]:
             lab.cloud.assign(host, OWN_SECONDARY[host.name])
 
     if series.daemon == "keepalived":
-        keepalived.start(lab, series.interval_ms / 1000)
+        keepalived.start(lab, series.interval_ms / 1000, checks_site=series.has_backend)
     elif series.seamless:
         seamless.start(lab)
     else:
@@ -116,7 +148,7 @@ def start(series: Series, lab: Lab) -> tuple[Host, Host]:
     return master, next(host for host in lab.balancers if host is not master)
 
 
-def inject(series: Series, master: Host) -> None:
+def inject(series: Series, lab: Lab, master: Host) -> None:
     match series.event:
         case "restart":
             master.nginx.stop(signal.SIGQUIT)
@@ -130,6 +162,8 @@ def inject(series: Series, master: Host) -> None:
             master.die()
         case "hang" | "hang-api":
             master.nginx.send(signal.SIGSTOP)
+        case "backend" | "backend-api":
+            proxied_site.refuse(lab, master)
         case "silence":
             lose_host(master)
         case "planned" if series.daemon == "keepalived":
@@ -158,14 +192,14 @@ def measure_outage(series: Series, lab: Lab, master: Host, standby: Host) -> Fig
         lab.users.settled()
 
     since = now()
-    if series.event in ("api", "hang-api"):
+    if series.event in ("api", "hang-api", "backend-api"):
         lab.cloud.down()
-        inject(series, master)
+        inject(series, lab, master)
         time.sleep(API_OUTAGE_SECONDS)
         demand(not lab.cloud.moves(since=since), "the VIP moved while the API was down")
         lab.cloud.up()
     else:
-        inject(series, master)
+        inject(series, lab, master)
 
     moves = (series.event, series.daemon) != ("restart", "vipward")
     for address in VIPS.values():
@@ -194,6 +228,37 @@ def stop_client(lab: Lab, since: float) -> Figures:
             "unanswered": errors["timeout"],
             "reset": errors["reset"] + errors["closed"] + errors["EPIPE"],
         }
+    return figures
+
+
+def lose_backend(series: Series, lab: Lab, master: Host, standby: Host) -> Figures:
+    """Adds the time until the last keep-alive client is served again."""
+    with proxied_site.keep_alive_clients(lab) as clients:
+        since = now()
+        figures = measure_outage(series, lab, master, standby)
+
+        for kind, reports in proxied_site.wait_until_served(clients).items():
+            served_at = max(report["served_since"] for report in reports)
+            figures[kind]["keep_alive_ms"] = round((served_at - since) * 1000, 1)
+    return figures
+
+
+def fail_shared_backend(lab: Lab) -> Figures:
+    """Counts the moves, and the keep-alive connections that are cut. Both daemons get the same outages."""
+    chance = random.Random(0)
+    with proxied_site.keep_alive_clients(lab) as clients:
+        since = now()
+        for _ in range(SHARED_OUTAGES):
+            proxied_site.refuse(lab, *lab.balancers)
+            time.sleep(chance.uniform(*SHARED_OUTAGE_SECONDS))
+            proxied_site.refuse(lab)
+            time.sleep(chance.uniform(*SHARED_PAUSE_SECONDS))
+        reports = proxied_site.wait_until_served(clients)
+
+    figures = stop_client(lab, since)
+    for kind, address in VIPS.items():
+        figures[kind]["moves"] = len(lab.cloud.moves(address, since=since))
+        figures[kind]["broken"] = sum(report["cuts"] for report in reports[kind])
     return figures
 
 

@@ -9,6 +9,8 @@ from outage_events import BOTH_VIPS, EVENTS, WORKER_HANG_SECONDS, Figures, Serie
 
 # The targets apply to the medians of vipward with `seamless`.
 MAX_OUTAGE_MS = {"restart": 50, "exit": 50, "crash": 50, "api": 50, "hang": 300, "hang-api": 300, "zone": 600}
+MAX_OUTAGE_MS |= {"backend": 6000, "backend-api": 6000}
+MAX_KEEP_ALIVE_MS = 8000
 MIN_RATIO = {"exit": 50, "crash": 50, "hang": 15}
 MAX_FAILED_PERCENT = 0.5
 ERRORS = ("refused", "unanswered", "reset", "broken")
@@ -74,6 +76,11 @@ class Comparison:
         if any(ours.values("broken")):
             yield "long connections broke"
 
+        if ours.values("keep_alive_ms") and ours.median("keep_alive_ms") > MAX_KEEP_ALIVE_MS:
+            yield f"the outage of keep-alive clients exceeds {MAX_KEEP_ALIVE_MS} ms"
+        if any(ours.values("moves")):
+            yield "the VIP moved"
+
         if event == "worker" and ours.median("failed_percent") > MAX_FAILED_PERCENT:
             yield f"more than {MAX_FAILED_PERCENT} % of the connections failed"
         if event == "worker" and max(ours.values("status_ok_seconds")) > WORKER_HANG_SECONDS / 2:
@@ -94,8 +101,8 @@ def comparisons(results: Results) -> Iterator[Comparison]:
 
 def misses(results: Results, runs: int) -> Iterator[str]:
     for series, completed in results.items():
-        if len(completed) < runs:
-            yield f"{series.name}: only {len(completed)} of {runs} runs completed"
+        if len(completed) < series.runs(runs):
+            yield f"{series.name}: only {len(completed)} of {series.runs(runs)} runs completed"
 
     for pair in comparisons(results):
         if pair.ours.series.seamless:
@@ -109,21 +116,31 @@ def table(header: list[str], rows: list[list[str]]) -> str:
 
 def tables(results: Results) -> str:
     """Markdown tables. The first has the format that bench/chart.py reads."""
-    outages, workers = [], []
+    outages, workers, keep_alive, shared = [], [], [], []
     for pair in comparisons(results):
         ours, theirs = pair.ours, pair.theirs
         if ours.series.event == "worker":
             shares = [sample.cell("failed_percent", 2) for sample in (ours, theirs)]
             workers.append([pair.title, ours.kind, *shares, ours.cell("status_ok_seconds", 1)])
+        elif ours.series.event == "shared-backend":
+            counts = [f"{sample.median(key):.0f}" for key in ("moves", "broken") for sample in (ours, theirs)]
+            shared.append([pair.title, ours.kind, *counts])
         else:
             advantage = [f"{pair.ratio:,.1f}", f"{pair.lead_ms:,.0f}"]
             outages.append([pair.title, ours.kind, ours.cell(), theirs.cell(), *advantage])
+
+        if ours.values("keep_alive_ms"):
+            cells = [sample.cell("keep_alive_ms") for sample in (ours, theirs)]
+            keep_alive.append([pair.title, f"{ours.kind}, keep-alive clients", *cells])
+
     errors = [[each.series.name, each.kind, str(len(each.runs)), *map(each.cell, ERRORS)] for each in samples(results)]
 
     subject = ["Event on the master", "VIP"]
     texts = (
         table([*subject, "vipward, ms", "keepalived, ms", "Ratio", "vipward's lead in paired runs, ms"], outages),
         table([*subject, "vipward, % failed", "keepalived, % failed", "Status last OK after, s"], workers),
+        table([*subject, "vipward, ms", "keepalived, ms"], keep_alive),
+        table(["Event", "VIP", "vipward, moves", "keepalived, moves", "vipward, cuts", "keepalived, cuts"], shared),
         table(["Series", "VIP", "Runs", "Refused", "Unanswered", "Reset", "Long connections broken"], errors),
     )
     return "\n\n".join(filter(None, texts))

@@ -1,0 +1,60 @@
+"""The site of the events in which a backend fails: its backend, and its keep-alive clients."""
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from clusters import VIPS
+from helper import Helper
+from host import Host
+from lab import Lab  # type: ignore[attr-defined]
+from topology import link_address
+from waiting import wait_until
+
+ADDRESS, PORT = link_address("witness", 0), 8080
+
+
+@contextlib.contextmanager
+def running(lab: Lab, namespace: str, name: str, *arguments: str) -> Iterator[Helper]:
+    helper = Helper(namespace, Path(__file__).with_name(f"{name}.py"), *arguments, log=lab.directory / f"{name}.log")
+    try:
+        yield helper
+    finally:
+        helper.end()
+
+
+@contextlib.contextmanager
+def backend(lab: Lab) -> Iterator[None]:
+    """Must precede the start of nginx, which then never closes a keep-alive connection itself."""
+    for host in lab.balancers:
+        host.files.edit(f'return 200 "{host.name}\\n";', f"proxy_pass http://{ADDRESS}:{PORT};")
+        host.files.edit("keepalive_timeout 60s;", "keepalive_timeout 60s; keepalive_requests 1000000;")
+
+    with running(lab, "witness", "backend") as helper:
+        helper.ask("listen", address=ADDRESS, port=PORT)
+        yield
+
+
+def refuse(lab: Lab, *hosts: Host) -> None:
+    """The backend refuses exactly these load balancers from now on."""
+    rules = [f"ip saddr {link_address(host.name, 0)} tcp dport {PORT} reject with tcp reset" for host in hosts]
+    lab.witness.filter.add("backend", into=rules)
+
+
+@contextlib.contextmanager
+def keep_alive_clients(lab: Lab) -> Iterator[Helper]:
+    with running(lab, "client", "keep_alive_client", *VIPS.values()) as clients:
+        wait_until_served(clients)
+        yield clients
+
+
+def wait_until_served(clients: Helper) -> dict[str, list[dict[str, Any]]]:
+    """Returns the reports of the keep-alive clients, by the kind of VIP."""
+
+    def reports_if_served() -> list[dict[str, Any]]:
+        reports = clients.ask("report")
+        return reports if all(report["served_since"] for report in reports) else []
+
+    reports = wait_until("every keep-alive client is served", reports_if_served)
+    return {kind: [report for report in reports if report["address"] == vip] for kind, vip in VIPS.items()}
