@@ -5,6 +5,8 @@
 #   ansible-playbook rollout.yml -e vipward_config=new/vipward.toml
 #   ansible-playbook rollout.yml -e vipward_package=vipward_VERSION_amd64.deb
 #
+# To fix a cluster that is already broken, add: -e correction=true
+# If the site is meant to return errors, as with a maintenance page, add: -e wait_options=--allow-errors
 # If files were applied without a reload, as through HAProxy's runtime API, add: -e wait_options=--allow-unloaded
 # For HAProxy, add: -e '{"balancer": "haproxy", "balancer_test": "haproxy -c -f /etc/haproxy/haproxy.cfg"}'
 - name: Require a healthy cluster, and find its masters
@@ -12,12 +14,15 @@
   become: true
   any_errors_fatal: true
   tasks:
-    - name: Wait for a healthy cluster
+    - name: Wait for a healthy cluster (to fix a broken one, add -e correction=true)
       ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }} {{ wait_options | default('') }}
+      when: not correction | default(false) | bool
       changed_when: false
     - name: Read the status
       ansible.builtin.command: vipward status --json
       changed_when: false
+      failed_when: not status.stdout.startswith('{')
+      check_mode: false
       register: status
     # The first group's master defines the reference configuration.
     - name: Sort the nodes
@@ -37,8 +42,10 @@
     files: "{{ {} if 'vipward_witness' in group_names else balancer_files | default({}) }}"
     own_file: "{{ {'/etc/vipward/vipward.toml': vipward_config} if vipward_config is defined else {} }}"
     reloads: >-
-      {{ ([balancer_test | default('nginx -t'), 'systemctl reload ' ~ balancer | default('nginx')] if files else [])
+      {{ ([balancer_test | default('nginx -t'), 'systemctl reload-or-restart ' ~ balancer | default('nginx')] if files else [])
          + (['vipward reload'] if own_file else []) }}
+    # New files are always reloaded, so a rejected reload must not be accepted.
+    options: "{{ wait_options | default('') | replace('--allow-unloaded', '' if files else '--allow-unloaded') }}"
     backup: /var/cache/vipward-rollout.tar
   tasks:
     - name: Install the package, which restarts the daemon
@@ -69,7 +76,20 @@
           ansible.builtin.shell: "{{ reloads | join(' && ') }}"
           when: reloads | length > 0
         - name: Wait until it is safe to continue
-          ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }} {{ '' if files else wait_options | default('') }}
+          ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }} {{ options }}
+          when: not correction | default(false) | bool
+          changed_when: false
+        # The other nodes may still be broken, so only this node's own conditions count.
+        - name: Wait until the correction works on this node
+          ansible.builtin.command: vipward wait --timeout {{ correction_timeout | default('10s') }} --json {{ options }}
+          when: correction | default(false) | bool
+          register: waited
+          vars:
+            unmet: "{{ (waited.stdout | from_json).waiting_for }}"
+          failed_when: >-
+            not waited.stdout
+            or unmet | selectattr('condition', 'in', ['daemon', 'reload', 'loaded', 'site']) | list | length > 0
+            or unmet | selectattr('condition', 'eq', 'checks') | selectattr('message', 'match', 'check ') | list | length > 0
           changed_when: false
       rescue:
         - name: Restore the files
@@ -79,3 +99,13 @@
           when: reloads | length > 0
         - name: Stop the rollout
           ansible.builtin.fail: {msg: "The rollout failed on {{ inventory_hostname }}, whose files have been restored."}
+
+- name: Confirm a correction
+  hosts: vipward
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Wait for a healthy cluster
+      ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }} {{ wait_options | default('') }}
+      when: correction | default(false) | bool
+      changed_when: false

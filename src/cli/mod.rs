@@ -213,6 +213,7 @@ enum Command {
     /// Run this on the node that was just reloaded or restarted. It waits until this node is ready and votes, all
     /// voters are available, and every group has a master that serves it and a standby that can take over. This node
     /// must have finished its first preflight, and each of its fatal checks must have passed since the command started.
+    /// The same applies to comparative checks, and the probe's request must pass on the local load balancer.
     /// A failing VIP probe, failing claims, a refused reload or a running drill also keeps the command waiting.
     /// So does a change to a file that the load balancer reads at a reload, until a reload succeeds.
     /// Configuration drift is accepted. On timeout, the exit code is 1, or 3 if the daemon is unreachable.
@@ -220,10 +221,8 @@ enum Command {
         /// Fail after this duration, and show the unmet conditions. `0s` checks once.
         #[arg(long, value_name = "D", value_parser = humantime::parse_duration, default_value = "5m")]
         timeout: Duration,
-        /// Accept changed files that the load balancer has not reloaded, such as ACLs that were also updated through
-        /// HAProxy's runtime API.
-        #[arg(long)]
-        allow_unloaded: bool,
+        #[command(flatten)]
+        allowed: wait::Allowed,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -499,8 +498,8 @@ pub fn main() -> ExitCode {
         Command::Reload { dry_run, json, fallback_pid, daemon } => {
             exit_or_report(block_on(reload::reload(&daemon, dry_run, json, fallback_pid)))
         }
-        Command::Wait { timeout, allow_unloaded, json, daemon } => {
-            exit_or_report(block_on(wait::wait(&daemon, timeout, allow_unloaded, json)))
+        Command::Wait { timeout, allowed, json, daemon } => {
+            exit_or_report(block_on(wait::wait(&daemon, timeout, allowed, json)))
         }
         Command::Switchover { group, to, force, daemon } => {
             exit_or_report(block_on(operator::switchover(&daemon, group.name(), to, force)))

@@ -13,7 +13,8 @@ use vipward_admin::names::Names;
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_aws::ec2::Ec2;
 use vipward_cloud::AddressProvider;
-use vipward_core::{CheckId, NodeId, Status, Timestamp};
+use vipward_config::Config;
+use vipward_core::{CheckEffect, CheckId, NodeId, Status, Timestamp};
 use vipward_host::checks::{FailureReasons, expiry_time};
 use vipward_host::consistency::ConsistencyChecker;
 use vipward_host::kernel::AnnouncedAddresses;
@@ -44,6 +45,8 @@ const REQUEST_CAPACITY: usize = 64;
 
 /// Handles admin requests by querying the core and the subsystems.
 pub(crate) struct AdminHandler {
+    pub(super) me: NodeId,
+    pub(super) config: watch::Receiver<Arc<Config>>,
     pub(super) core: mpsc::Sender<CoreRequest>,
     pub(super) reloads: mpsc::Sender<api::ReloadRequest>,
     pub(super) names: watch::Receiver<Arc<Names>>,
@@ -150,7 +153,8 @@ impl AdminHandler {
         for (id, check) in (0..=u8::MAX).map(CheckId).zip(&mut document.checks) {
             check.certificate_expires = self.reasons.certificate(id).map(expiry_time);
             let Some(run) = self.reasons.last_run(id) else { continue };
-            check.fatal = run.is_fatal;
+            check.fatal = run.effect == CheckEffect::Fatal;
+            check.comparative = run.effect == CheckEffect::Comparative;
             let age = run.passed_at.map(|at| clock::now().since(at).as_millis());
             check.passed_ms_ago = age.and_then(|millis| millis.try_into().ok());
         }
@@ -321,6 +325,10 @@ impl AdminHandler {
                         files,
                     });
                 }
+            }
+            api::AdminRequest::LocalProbes { reply } => {
+                let config = Arc::clone(&self.config.borrow());
+                let _ = reply.send(crate::site::probe::findings(&config, self.me).await);
             }
             api::AdminRequest::Check { reply } => {
                 let _ = reply.send(self.check().await);

@@ -1,6 +1,7 @@
 //! Reports problems that passing health checks do not rule out: the load balancer's certificate is about to expire,
 //! a check connects to a VIP or cannot observe its process, or the host cannot reply to clients.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -8,61 +9,52 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use vipward_admin::telemetry::Metrics;
-use vipward_config::Config;
+use vipward_config::{CheckKind, Config};
 use vipward_core::{CheckId, Input, NodeId, ProblemSource};
 use vipward_host::Context;
 use vipward_host::checks::{Excuse, FailureReasons, expiry_warning, targeted_vip};
 use vipward_host::kernel::{ipv6_network_problem, watch_default_routes};
 
 use super::admin_handler::AdminHandler;
+use crate::site::certificates::{self, Survey};
 
 const RESULT_INTERVAL: Duration = Duration::from_secs(2);
 const TARGET_INTERVAL: Duration = Duration::from_secs(10);
 const IPV6_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Starts the watchers. The returned sender takes a reloaded configuration.
-pub(super) fn spawn(
-    context: &Context,
-    config: &Config,
-    handler: &Arc<AdminHandler>,
-    metrics: &Metrics,
-) -> watch::Sender<Arc<Config>> {
-    let (reload, config) = watch::channel(Arc::new(config.clone()));
+/// Starts the watchers.
+pub(super) fn spawn(context: &Context, handler: &Arc<AdminHandler>, metrics: &Metrics) {
+    let config = handler.config.clone();
     let reasons = handler.reasons.clone();
-    let (publish, expiring) = watch::channel(Vec::new());
+    let (publish, survey) = watch::channel(None);
     context.spawn(super::site_watch::watch_certificates(
         context.me,
         config.clone(),
         Arc::clone(handler),
         publish,
     ));
-    context.spawn(watch_results(
-        context.clone(),
-        config.clone(),
-        reasons,
-        expiring,
-        metrics.clone(),
-    ));
+    context.spawn(watch_results(context.clone(), config.clone(), reasons, survey, metrics.clone()));
     context.spawn(watch_default_routes(context.clone(), config.clone()));
     context.spawn(watch_ipv6(context.me, config.clone(), Arc::clone(handler)));
     context.spawn(super::site_watch::watch(context.me, config.clone(), Arc::clone(handler)));
     context.spawn(watch_targets(context.clone(), config, Arc::clone(handler)));
-    reload
 }
 
 async fn watch_results(
     context: Context,
     config: watch::Receiver<Arc<Config>>,
     results: FailureReasons,
-    expiring: watch::Receiver<Vec<String>>,
+    survey: watch::Receiver<Option<Survey>>,
     metrics: Metrics,
 ) {
     let mut blind = Alarm::new(ProblemSource::ExcusedChecks, context.inputs.clone());
-    let mut alarm = Alarm::new(ProblemSource::ServiceCertificates, context.inputs);
+    let mut alarm = Alarm::new(ProblemSource::ServiceCertificates, context.inputs.clone());
+    let mut reported_expired = None;
     loop {
         sleep(RESULT_INTERVAL).await;
         let config = Arc::clone(&config.borrow());
-        let (mut problems, mut hidden) = (expiring.borrow().clone(), Vec::new());
+        let expiring = survey.borrow().as_ref().map(|survey| survey.expiring.clone());
+        let (mut problems, mut hidden) = (expiring.unwrap_or_default(), Vec::new());
         for (id, check) in (0..=u8::MAX).map(CheckId).zip(config.checks_of(context.me)) {
             let excuse = results.last_run(id).and_then(|run| run.excuse);
             hidden.extend(excuse.map(|excuse| describe_excuse(&check.name, excuse)));
@@ -74,7 +66,39 @@ async fn watch_results(
 
         blind.set(hidden).await;
         alarm.set(problems).await;
+
+        let expired = expired_certificates(&config, context.me, &results, survey.borrow().as_ref());
+        if let Some(names) = expired.filter(|names| reported_expired.as_ref() != Some(names)) {
+            // This fails only while the daemon is stopping.
+            let _ = context.inputs.send(Input::ExpiredCertificates(names.clone())).await;
+            reported_expired = Some(names);
+        }
     }
+}
+
+/// The names of the expired certificates; `None` while the first survey or the first run of an HTTPS check is pending.
+fn expired_certificates(
+    config: &Config,
+    me: NodeId,
+    results: &FailureReasons,
+    survey: Option<&Survey>,
+) -> Option<Vec<Arc<str>>> {
+    if survey.is_none() && results.balancer().is_some() {
+        return None;
+    }
+    let mut names: BTreeSet<_> = survey.iter().flat_map(|survey| survey.expired.clone()).collect();
+
+    for (id, check) in (0..=u8::MAX).map(CheckId).zip(config.checks_of(me)) {
+        let CheckKind::Http { url } = &check.kind else { continue };
+        match results.certificate(id) {
+            Some(validity) if validity.time_to_expiry().is_zero() => {
+                names.insert(certificates::name(Some(url.server_name()), url.port()));
+            }
+            None if url.is_https() && !results.has_run(id) => return None,
+            Some(_) | None => {}
+        }
+    }
+    Some(names.into_iter().map(Arc::from).collect())
 }
 
 fn describe_excuse(check: &str, excuse: Excuse) -> String {

@@ -12,9 +12,11 @@ use tokio::time::sleep;
 use vipward_config::Config;
 use vipward_core::{NodeId, RoleName};
 use vipward_discovery::{Balancer, Discovery};
+use vipward_manifest::last_load;
 use vipward_sys::clock;
 
 use super::admin_handler::AdminHandler;
+use crate::site::certificates::Survey;
 use crate::site::{self, GapKind};
 
 /// How often to look for a reason to repeat the examination early.
@@ -93,29 +95,31 @@ async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> V
     examination.await.unwrap_or_default()
 }
 
-/// Publishes warnings about the certificates that no HTTPS check reports.
+/// Surveys the certificates that no HTTPS check reports: periodically, and after a reload, which may have replaced them.
 pub(super) async fn watch_certificates(
     me: NodeId,
     config: watch::Receiver<Arc<Config>>,
     handler: Arc<AdminHandler>,
-    expiring: watch::Sender<Vec<String>>,
+    latest: watch::Sender<Option<Survey>>,
 ) {
-    let (mut examined, mut due) = (Vec::new(), clock::now());
+    let (mut examined, mut due) = (None, clock::now());
     loop {
-        if let Some(balancer) = handler.reasons.balancer()
-            && is_running(&balancer)
-            && (balancer.listeners != examined || clock::now() >= due)
-        {
+        if let Some(balancer) = handler.reasons.balancer().filter(|balancer| is_running(balancer)) {
             let checks: Vec<_> = config.borrow().checks_of(me).cloned().collect();
-            let survey = site::certificates::survey(&balancer.listeners, &[], &checks).await;
+            let pid_file = balancer.pid_file.clone();
+            let loaded_at = spawn_blocking(move || last_load(&pid_file?)).await.unwrap_or_default();
+            let state = Some((balancer.listeners.clone(), checks.clone(), loaded_at));
 
-            let interval = if survey.expiring.is_empty() {
-                CERTIFICATE_INTERVAL
-            } else {
-                EXAMINATION_INTERVAL
-            };
-            (examined, due) = (balancer.listeners.clone(), clock::now() + interval);
-            expiring.send_replace(survey.expiring);
+            if state != examined || clock::now() >= due {
+                let survey = site::certificates::survey(&balancer.listeners, &[], &checks).await;
+                let interval = if survey.expiring.is_empty() {
+                    CERTIFICATE_INTERVAL
+                } else {
+                    EXAMINATION_INTERVAL
+                };
+                (examined, due) = (state, clock::now() + interval);
+                latest.send_replace(Some(survey));
+            }
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -131,7 +131,10 @@ impl Subsystems {
 
         let (probe_updates, probe_view) = watch::channel(ProbeResults::new());
         let (reloads, reload_requests) = mpsc::channel(RELOAD_CAPACITY);
+        let check_watch = watch::Sender::new(Arc::new(config.clone()));
         let handler = Arc::new(AdminHandler {
+            me: context.me,
+            config: check_watch.subscribe(),
             core: asks,
             reloads,
             names: names.subscribe(),
@@ -186,7 +189,7 @@ impl Subsystems {
         spawn_preflight(daemon, &handler);
         let node = daemon.identified.name.clone();
         context.spawn(former_arbiter::run(config.clone(), node, Arc::clone(&handler)));
-        let check_watch = check_watch::spawn(context, config, &handler, metrics);
+        check_watch::spawn(context, &handler, metrics);
         super::resets::spawn(context, check_watch.subscribe(), Arc::clone(&handler));
         let probes = spawn_probes(daemon, &handler, &lvs, probe_updates);
 

@@ -26,6 +26,8 @@ pub(crate) struct Survey {
     pub(crate) ports: BTreeSet<u16>,
     /// A warning for each certificate that is overdue for renewal.
     pub(crate) expiring: Vec<String>,
+    /// The names of the certificates that have expired.
+    pub(crate) expired: Vec<String>,
     /// Warnings about the certificates that could not be read.
     pub(crate) unmonitored: Vec<String>,
 }
@@ -51,10 +53,11 @@ pub(crate) async fn survey(all: &[Listener], destinations: &[IpAddr], checks: &[
     let (mut needs_vip, mut unanswered) = (BTreeSet::new(), BTreeSet::new());
     for (validity, listener) in results {
         let port = listener.address.port();
-        let name = server_name(&listener).map(|it| format!("for {it} ")).unwrap_or_default();
-        survey
-            .expiring
-            .extend(validity.and_then(|it| expiry_warning(&format!("{name}on port {port}"), it)));
+        if let Some(validity) = validity {
+            let name = name(server_name(&listener), port);
+            survey.expiring.extend(expiry_warning(&name, validity));
+            survey.expired.extend(validity.time_to_expiry().is_zero().then_some(name));
+        }
 
         match validity {
             Some(_) => survey.ports.insert(port),
@@ -77,6 +80,14 @@ pub(crate) async fn survey(all: &[Listener], destinations: &[IpAddr], checks: &[
     }
 
     survey
+}
+
+/// Identifies a certificate in the same way on every node. The result follows the words "the certificate".
+pub(crate) fn name(server_name: Option<&str>, port: u16) -> String {
+    match server_name.filter(|name| name.parse::<IpAddr>().is_err()) {
+        Some(name) => format!("for {name} on port {port}"),
+        None => format!("on port {port}"),
+    }
 }
 
 /// For each certificate, a TLS listener that is reduced to one site with that certificate.

@@ -4,6 +4,7 @@
 pub(crate) mod certificates;
 mod conflicts;
 mod gaps;
+pub(crate) mod probe;
 mod traffic;
 
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};

@@ -10,6 +10,7 @@ mod arbiter;
 mod bad_input;
 mod cloud_faults;
 mod commands;
+mod comparative;
 mod configuration;
 mod conformance;
 mod credentials;

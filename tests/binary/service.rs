@@ -63,30 +63,37 @@ fn a_failing_probe_pages_moves_nothing_and_measures_the_outage() {
 }
 
 #[test]
-fn a_standby_reports_the_expiry_of_its_certificate() {
+fn a_standby_reports_its_expired_certificate_and_gets_only_a_forced_switchover() {
     let mut plan = Plan::new();
-    let site = plan.network.at(50, 8443);
-    serve_expired_certificate(site);
-    plan.config += &format!(
-        "\n[[checks]]\nname = \"site\"\nhttp = {{ url = \"https://{site}/\", insecure = true }}\n\
-         fall = 100\nfatal = true\n"
-    );
+    for (name, year) in [("lb-a", 2999), ("lb-b", 2001)] {
+        serve_certificate(&plan.path(name).join("site.sock"), year);
+    }
+    plan.config += "\n[[checks]]\nname = 'site'\nfall = 100\nfatal = true\n\
+        http = { url = 'https://shop.example/', unix_socket = '/proc/self/cwd/site.sock', insecure = true }\n";
 
-    let cluster = plan.start();
+    let mut cluster = plan.start();
+    cluster.wait_leads(0);
     let status = cluster.wait_status(1, "the alarm", |it| has_alarm(it, "service-certificate"));
     assert_eq!(status["checks"][0]["certificate_expires"], "2001-01-01T00:00:00Z");
     let metrics = get(cluster.plan.admin(1), "/metrics")
         .map(|it| String::from_utf8(it.body).unwrap())
         .unwrap();
     assert!(metrics.contains("vipward_check_certificate_expiry_seconds{check=\"site\"} 0"));
+
+    let status = cluster
+        .wait_status(0, "the defect", |status| status["verdict"]["able"][0]["defect"].is_string());
+    assert_eq!(status["verdict"]["level"], "at-risk");
+    let refused = cluster.ask(0, &["switchover", GROUP, "--to", "lb-b"]).exits(1);
+    assert!(refused.stderr.contains("for shop.example on port 443"), "{refused:?}");
+    cluster.ask(0, &["switchover", GROUP, "--to", "lb-b", "--force"]).exits(0);
 }
 
-/// Responds with 200 over TLS, with a self-signed certificate that expired in 2001.
-fn serve_expired_certificate(at: std::net::SocketAddr) {
+/// Responds with 200 over TLS, with a self-signed certificate that expires in `year`.
+fn serve_certificate(at: &std::path::Path, year: i32) {
     use std::io::{Read as _, Write as _};
 
     let mut params = rcgen::CertificateParams::default();
-    params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    params.not_after = rcgen::date_time_ymd(year, 1, 1);
     let key = rcgen::KeyPair::generate().unwrap();
     let chain = vec![params.self_signed(&key).unwrap().der().clone()];
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
@@ -99,7 +106,7 @@ fn serve_expired_certificate(at: std::net::SocketAddr) {
         .with_single_cert(chain, key.into());
 
     let (settings, listener) =
-        (Arc::new(settings.unwrap()), std::net::TcpListener::bind(at).unwrap());
+        (Arc::new(settings.unwrap()), std::os::unix::net::UnixListener::bind(at).unwrap());
     std::thread::spawn(move || {
         for socket in listener.incoming().map_while(Result::ok) {
             let session = rustls::ServerConnection::new(Arc::clone(&settings)).unwrap();

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
-use crate::fixture::{Process, Ran, command, vipward_with, wait_until};
+use crate::fixture::{Process, Ran, command, http, serve, vipward_with, wait_until};
 
 const ENVIRONMENT: [(&str, &str); 2] =
     [("AWS_EC2_METADATA_DISABLED", "true"), ("PATH", "/usr/sbin:/usr/bin")];
@@ -211,13 +211,14 @@ fn the_settings_for_a_strict_site_pass_until_the_site_changes() {
                 "\"ROOT/sites/*.conf\"",
                 "!ROOT/conf/access.log*",
                 "pid_file = \"ROOT/pid\"",
-                "302, 401]",
+                "host = \"shop.example\", status = [\"200-499\"]",
             ],
         );
 
         let passes = [
             "check nginx-port: passes",
             "check nginx-certificate: passes",
+            "check web-site: passes",
             "probe of group web: passes",
         ];
         node.assert_has(&node.check(&file).exits(0).stdout, &passes);
@@ -487,7 +488,7 @@ fn the_probe_prefers_a_request_that_reaches_a_backend() {
             (
                 "301 https://$host",
                 "443 ssl",
-                "https://10.0.1.60:443/, which tests the VIP and the route",
+                "https://10.0.1.60:443/ as shop.example, which tests the VIP and the route",
             ),
             (
                 "200",
@@ -559,5 +560,89 @@ fn check_names_the_patterns_that_init_would_not_write() {
                 r#"replace it with "\\bbind\\s+\\S*{{only:link:0}}""#,
             ],
         );
+    });
+}
+
+#[test]
+fn the_comparative_check_is_written_only_if_it_passes_and_trips_no_limit() {
+    on_node(|node| {
+        for (site, reason) in [
+            ("listen 80; return 502;", "fails on 10.0.1.10:80 (status 502)"),
+            ("listen 80; return 429;", "exceeds a rate limit"),
+            ("listen 80; limit_req zone=all;", "rate limits"),
+            ("listen 80; if ($remote_addr = 127.0.0.1) { return 403; } return 200;", "status 403"),
+            ("listen 10.0.1.10:80; listen 10.0.1.60:80; return 200;", "no loopback address"),
+        ] {
+            node.start_nginx(&format!(
+                "limit_req_zone $remote_addr zone=all:1m rate=1r/m; server {{ {site} }}"
+            ));
+            let (output, file) = node.init(LAN);
+            node.assert_has(&output, &["the comparative check was omitted", reason]);
+            assert!(!file.contains("comparative"), "{file}");
+        }
+    });
+}
+
+#[test]
+fn the_probe_and_its_check_name_the_site_and_allow_for_a_slow_page() {
+    on_node(|node| {
+        serve(([127, 0, 0, 1], 81).into(), |request| {
+            if request.path == "/" {
+                std::thread::sleep(std::time::Duration::from_millis(1200));
+            }
+            http(200, "", "")
+        });
+        node.start_nginx(
+            "server { listen 80; server_name a.example b.example; location / { proxy_pass http://127.0.0.1:81; } }",
+        );
+
+        let (output, file) = node.init(LAN);
+        node.assert_has(&output, &["chose a.example among 2 server names"]);
+        node.assert_has(
+            &file,
+            &["\"http://127.0.0.1:80/\", host = \"a.example\"", "groups = [\"web\"]"],
+        );
+        node.assert_has(
+            &node.check(&file).exits(0).stdout,
+            &["check web-site: passes", "probe of group web: passes"],
+        );
+
+        let (_, file) = node.init(&format!("{LAN} http://10.0.1.60/healthz"));
+        assert!(file.contains("comparative = true") && !file.contains("200-499"), "{file}");
+    });
+}
+
+#[test]
+fn wait_sends_the_probes_request_to_the_local_load_balancer() {
+    on_node(|node| {
+        node.start_nginx("server { listen 80; return 200; }");
+        // A loopback address represents the master's VIP.
+        node.configure(&node.init(LAN).1.replace("http://10.0.1.60", "http://127.0.0.60"));
+        let _daemon = node.start_daemon();
+        node.wait_for_check(None);
+
+        let wait = |node: &Node, option| {
+            let ran = node
+                .run(&format!("wait --timeout 0s --json --socket ROOT/socket {option}"))
+                .exits(1);
+            (ran.stdout.contains("\"site\""), ran.stderr)
+        };
+        for (local, vip, option, blocks) in [
+            (502, 200, "", true),
+            (404, 200, "", true),
+            (404, 200, "--allow-errors", false),
+            (401, 401, "", false),
+            (301, 200, "", false),
+        ] {
+            node.start_nginx(&format!(
+                "server {{ listen 80; return {local} /; }} server {{ listen 127.0.0.60:80; return {vip}; }}"
+            ));
+            let (is_blocked, output) = wait(node, option);
+            assert_eq!(is_blocked, blocks, "{local}, {vip}: {output}");
+        }
+
+        node.start_nginx("server { listen 10.0.1.60:80; return 200; }");
+        let (is_blocked, output) = wait(node, "");
+        assert!(!is_blocked && output.contains("not tested"), "{output}");
     });
 }

@@ -7,6 +7,7 @@ The last line is "N passed, N failed, 0 skipped".
 """
 
 import json
+import math
 import re
 import subprocess
 import sys
@@ -19,10 +20,16 @@ from cluster import BALANCERS, CONFIG, NODES, Cluster, find_package
 from harness.commands import REPOSITORY, run
 from harness.containers import prepare_debian
 from harness.runner import judged, summarize
-from harness.waiting import require
+from harness.waiting import require, wait
 
 SITE = "/etc/nginx/sites-available/default"
-WORKING_SITE = "server { listen 80; root /var/www/html; add_header Version 2; }\n"
+# The fatal check requests /index.html, which needs no backend.
+WORKING_SITE = """server { listen 80; root /var/www/html; location = / { proxy_pass http://127.0.0.1:8080; } }
+server { listen 127.0.0.1:8080; root /var/www/html; }
+"""
+WRONG_PORT = WORKING_SITE.replace("8080", "8008", 1)
+MISSING_PAGE = WORKING_SITE.replace("8080", "8080/missing", 1)
+MAINTENANCE_PAGE = WORKING_SITE.replace("proxy_pass http://127.0.0.1:8080", "return 503")
 
 
 class Operator:
@@ -43,7 +50,7 @@ class Operator:
         (self.directory / name).write_text(text)
         return str(self.directory / name)
 
-    def roll_out(self, variables: dict[str, object], *, succeeds: bool, may_lose: int = 0) -> list[str]:
+    def roll_out(self, variables: dict[str, object], *, succeeds: bool, may_lose: float = 0) -> list[str]:
         """Returns the nodes that the playbook has reached, in order."""
         options = f"-o UserKnownHostsFile={self.directory}/hosts -o StrictHostKeyChecking=accept-new -o ControlMaster=auto -o ControlPersist=10"
         command = [
@@ -94,6 +101,37 @@ def broken_site(operator: Operator, text: str) -> None:
     require(operator.cluster.settle() == (master, standby), "the VIP moved")
 
 
+def roll_out_during_outage(operator: Operator, text: str, *, succeeds: bool, **variables: str) -> list[str]:
+    files = {SITE: operator.write("site", text)}
+    return operator.roll_out({"balancer_files": files, **variables}, succeeds=succeeds, may_lose=math.inf)
+
+
+def maintenance_page(operator: Operator) -> None:
+    roles = operator.cluster.settle()
+    roll_out_during_outage(operator, MAINTENANCE_PAGE, succeeds=True, wait_options="--allow-errors")
+    wait("the alarm", lambda: operator.cluster.status("witness")["verdict"]["level"] == "down")
+
+    roll_out_during_outage(operator, WORKING_SITE, succeeds=True, wait_options="--allow-errors")
+    require(operator.cluster.settle() == roles, "the VIP moved")
+
+
+def correction(operator: Operator) -> None:
+    cluster = operator.cluster
+    master, standby = cluster.settle()
+    for name in (standby, master):
+        cluster.shell(name, f"printf '{WRONG_PORT}' >{SITE}; systemctl reload nginx")
+
+    order = roll_out_during_outage(operator, WORKING_SITE, succeeds=False)
+    require(not order, f"an ordinary rollout reached {order}")
+
+    order = roll_out_during_outage(operator, WRONG_PORT.replace("8008", "8800"), succeeds=False, correction="true")
+    require(order == [standby], f"a wrong correction reached {order}")
+    require(cluster.shell(standby, f"cat {SITE}") == WRONG_PORT, "the standby's site was not restored")
+
+    roll_out_during_outage(operator, WORKING_SITE, succeeds=True, correction="true")
+    cluster.settle()
+
+
 def own_configuration(operator: Operator) -> None:
     master, standby = operator.cluster.settle()
     text = operator.cluster.shell(master, f"cat {CONFIG}").replace('probation = "1s"', 'probation = "2s"')
@@ -133,6 +171,10 @@ TESTS: dict[str, Callable[[Operator], None]] = {
     "a site that answers 502 stops at the standby": lambda operator: broken_site(
         operator, "server { listen 80; return 502; }\n"
     ),
+    "a wrong backend port stops at the standby": lambda operator: broken_site(operator, WRONG_PORT),
+    "a page that only the VIP still serves stops at the standby": lambda operator: broken_site(operator, MISSING_PAGE),
+    "an intended maintenance page is rolled out and removed": maintenance_page,
+    "a broken cluster accepts a correction, but only one that works": correction,
     "a site with a syntax error stops at the standby": lambda operator: broken_site(operator, "mistake;\n"),
     "vipward.toml is rolled out, unless it is invalid": own_configuration,
     "a package is upgraded without a page": newer_package,
@@ -145,7 +187,8 @@ def main() -> int:
         cluster = Cluster("rollout", directory)
         try:
             cluster.install("openssh-server", "python3-apt")
-            cluster.start(cluster.initialize(f"--witness {NODES['witness']} --health-url http://127.0.0.1/"))
+            options = f"--witness {NODES['witness']} --probe --health-url http://127.0.0.1/index.html"
+            cluster.start(cluster.initialize(options))
             operator = Operator(cluster, Path(directory))
             for name, test in TESTS.items():
                 try:

@@ -165,6 +165,11 @@ pub struct VipProbe {
     pub alarm_after: Duration,
 }
 
+impl VipProbe {
+    /// The default of `probe.timeout`.
+    pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
+}
+
 /// The settings for keeping established connections alive after a switchover.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ConnectionDraining {

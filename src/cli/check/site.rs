@@ -1,19 +1,18 @@
 //! The part of `vipward check --cloud` that compares the configuration with the running load balancer and the LAN.
 
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use vipward_admin::api::StatusDocument;
 use vipward_config::{Config, Group};
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, Discovery, Files};
 use vipward_host::checks::health_listener;
 use vipward_host::consistency::Settings;
-use vipward_manifest::{EntryName, ExternalInputs, Patterns, Scanner, printable};
-use vipward_sys::http::HttpClient;
+use vipward_manifest::{EntryName, ExternalInputs, Patterns, Scanner};
 
 use super::{Findings, patterns};
 use crate::cli::fit;
 use crate::cli::print::err;
+use crate::site::probe::Failure;
 use crate::site::{self, GapKind};
 
 const PACKAGE_FILES: [&str; 2] = ["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
@@ -127,44 +126,17 @@ async fn try_probe(
     findings: &mut Findings,
 ) -> Option<String> {
     let (probe, name) = (group.probe.as_ref()?, &group.name);
-    let (destinations, port) = (site::destinations(config, group, me), probe.target.port());
-    let local = site::local_addresses().await;
-
-    if balancer.listeners.is_empty() && !balancer.unknown.is_empty() {
-        return Some(format!(
-            "probe of group {name}: not tested, because the listeners are unknown; run this command as root"
-        ));
+    match site::probe::send(config, me, group, probe, balancer).await {
+        Ok(response) => {
+            findings.good(format_args!("probe of group {name}: passes on {}", response.address));
+            None
+        }
+        Err(failure @ Failure::Untested(_)) => Some(format!("probe of group {name}: {failure}")),
+        Err(failure @ Failure::Failed(..)) => Some(format!(
+            "probe of group {name}: {failure}; if the site is working, set `host` or `status` in `probe.http`, or exempt \
+             the nodes from its access and rate limits"
+        )),
     }
-
-    let listeners = balancer.listeners.iter().filter(|it| it.is_tcp() && it.address.port() == port);
-    let mut listeners =
-        listeners.filter(|it| destinations.iter().any(|ip| it.accepts(*ip))).peekable();
-    if listeners.peek().is_none() && balancer.unknown.is_empty() {
-        return Some(format!(
-            "probe of group {name}: {} does not listen on port {port} of the VIP; correct its listener, or `probe.http`",
-            printable(&balancer.name)
-        ));
-    }
-
-    let Some(address) = listeners.find_map(|it| site::client_address(it, &local)) else {
-        return Some(format!(
-            "probe of group {name}: not tested, because no known listener on port {port} is reachable without the VIP"
-        ));
-    };
-
-    let why =
-        match timeout(probe.timeout, HttpClient::new(probe.target.sent_to(address)?).get()).await {
-            Ok(Ok(())) => {
-                findings.good(format_args!("probe of group {name}: passes on {address}"));
-                return None;
-            }
-            Ok(Err(error)) => printable(&error.to_string()),
-            Err(_) => format!("no response within {:?}", probe.timeout),
-        };
-    Some(format!(
-        "probe of group {name}: fails on {address}: {why}; if the site is working, set `host` or `status` in `probe.http`, \
-         or exempt the nodes from its access and rate limits"
-    ))
 }
 
 #[cfg(test)]

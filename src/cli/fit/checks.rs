@@ -73,7 +73,7 @@ impl CheckTable {
         format!("[[checks]]\nname = {}\n{}", toml_string(&self.name), self.keys)
     }
 
-    fn http(name: String, request: &Request, effect: &str) -> Self {
+    pub(super) fn http(name: String, request: &Request, effect: &str) -> Self {
         let comment = match request.is_malformed {
             true => {
                 "# The load balancer rejects this malformed request itself, so the check does not depend on a backend.\n"
@@ -243,9 +243,10 @@ impl Subject<'_> {
     ) -> Option<Request> {
         self.in_time(requests).find_map(|request| match request.send(address, None) {
             Ok(()) => Some(request),
-            Err(Failure::Status(status @ 300..500)) => {
-                Some(Request { status: [&request.status[..], &[status]].concat(), ..request })
-            }
+            Err(Failure::Status(status @ 300..500)) => Some(Request {
+                status: [&request.status[..], &[status..=status]].concat(),
+                ..request
+            }),
             Err(_) => None,
         })
     }

@@ -1,11 +1,12 @@
 //! Derives settings from the load balancer on this node, and tests them before `init` or `import` writes them.
 //!
 //! ```text
-//!  Discovery ──> Subject ──┬──> checks, probe: requests that have passed
+//!  Discovery ──> Subject ──┬──> checks, probe, comparative: requests that have passed
 //!                          └──> files: [consistency]
 //! ```
 
 mod checks;
+mod comparative;
 mod files;
 mod node_lines;
 mod probe;
@@ -17,6 +18,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 pub(super) use checks::CheckTable;
+pub(super) use comparative::omitted_check_warning;
 pub(super) use files::access_warning;
 pub(super) use probe::Probe;
 pub(super) use summary::{headline, incomplete, why_unknown};

@@ -1,7 +1,10 @@
 //! Chooses a request for the VIP probe that passes on the running load balancer.
 
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use vipward_config::VipProbe;
 use vipward_discovery::{Listener, Protocol};
 use vipward_sys::http::HttpTarget;
 
@@ -13,15 +16,21 @@ use crate::site::{client_address, port_ranges};
 const HTTP_PORTS: [u16; 2] = [80, 8080];
 const HTTPS_PORTS: [u16; 3] = [443, 6443, 8443];
 const PUBLIC_PORTS: [u16; 2] = [80, 443];
+/// The statuses that a probe of `/` accepts. An edit can make that page a redirect, a login or a 404, which is no outage.
+const ROOT_STATUSES: RangeInclusive<u16> = 200..=499;
+const DEFAULT_STATUSES: RangeInclusive<u16> = 200..=399;
+/// The timeout for a page that has exceeded the default.
+const LONG_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The `probe` keys of a group.
 #[derive(Clone, Debug)]
 pub(in crate::cli) struct Probe {
-    request: Request,
+    pub(super) request: Request,
+    pub(super) timeout: Duration,
     outcome: Outcome,
     pub(in crate::cli) port: u16,
-    /// Whether the load balancer limits the request rate of each client.
-    is_rate_limited: bool,
+    /// The listener that receives the request, if it is known.
+    pub(super) listener: Option<Listener>,
 }
 
 impl Probe {
@@ -29,8 +38,41 @@ impl Probe {
     pub(in crate::cli) fn assumed(target: &HttpTarget) -> Self {
         // A certificate rarely names an IP address.
         let insecure = target.is_https() && target.server_name().parse::<IpAddr>().is_ok();
-        let request = Request { url: target.to_string(), insecure, ..Request::default() };
-        Self { request, outcome: Outcome::Assumed, port: target.port(), is_rate_limited: false }
+        let status = Vec::from_iter((target.path() == "/").then_some(ROOT_STATUSES));
+        Self {
+            request: Request { url: target.to_string(), insecure, status, ..Request::default() },
+            timeout: VipProbe::DEFAULT_TIMEOUT,
+            outcome: Outcome::Assumed,
+            port: target.port(),
+            listener: None,
+        }
+    }
+
+    fn of(listener: &Listener, request: Request, outcome: Outcome) -> Self {
+        let (timeout, port) = (VipProbe::DEFAULT_TIMEOUT, listener.address.port());
+        Self { request, timeout, outcome, port, listener: Some(listener.clone()) }
+    }
+
+    pub(in crate::cli) fn is_assumed(&self) -> bool {
+        self.outcome == Outcome::Assumed
+    }
+
+    /// Whether the load balancer limits the request rate of each client.
+    fn is_rate_limited(&self) -> bool {
+        self.listener.as_ref().is_some_and(|listener| listener.frontend.counts_requests)
+    }
+
+    /// Which site was chosen, if the listener has several.
+    pub(super) fn describe_choice(&self) -> Option<String> {
+        let count = self.listener.as_ref()?.frontend.sites.len();
+        let site = self.request.host.as_deref().unwrap_or("the default server");
+
+        (count > 1 && !self.request.names_site()).then(|| {
+            format!(
+                "site: chose {site} among {count} server names, so only its failure counts as an outage; to choose a \
+                 different site, change `host` in the probe and its check"
+            )
+        })
     }
 
     /// The request, and what its response shows.
@@ -55,8 +97,14 @@ impl Probe {
     }
 
     pub(in crate::cli) fn to_toml(&self) -> String {
-        let interval = if self.is_rate_limited { "\nprobe.interval = \"5s\"" } else { "" };
-        format!("probe.http = {}{interval}", self.request.to_toml())
+        let mut keys = vec![format!("probe.http = {}", self.request.to_toml())];
+        if self.is_rate_limited() {
+            keys.push("probe.interval = \"5s\"".to_owned());
+        }
+        if self.timeout != VipProbe::DEFAULT_TIMEOUT {
+            keys.push(format!("probe.timeout = \"{:?}\"", self.timeout));
+        }
+        keys.join("\n")
     }
 }
 
@@ -101,7 +149,7 @@ impl Outcome {
                 return None;
             }
             (Err(Failure::Status(502..=504)), _) => Self::BackendsFail,
-            (Err(Failure::Timeout), _) if may_speak_http(listener) => Self::BackendsFail,
+            (Err(Failure::Timeout(_)), _) if may_speak_http(listener) => Self::BackendsFail,
             (Err(_), _) => return None,
         })
     }
@@ -129,8 +177,7 @@ impl Subject<'_> {
 
         let mut best: Option<Probe> = None;
         for listener in same.into_iter().chain(others) {
-            let (own, is_rate_limited) =
-                (listener.address.port(), listener.frontend.counts_requests);
+            let own = listener.address.port();
 
             // Once a request gets a response, an unusual port is no improvement: a firewall may reserve it for administrators.
             let is_answered = best.as_ref().is_some_and(|it| it.outcome < Outcome::Malformed);
@@ -143,18 +190,19 @@ impl Subject<'_> {
                     || listener.frontend.tls == target.is_https());
             let request = match bare_ip {
                 _ if is_suitable => Some(wanted.request.clone()),
-                Some(ip) => {
-                    uses_tls(listener).map(|tls| Request::root(SocketAddr::new(ip, own), tls))
-                }
+                Some(ip) => uses_tls(listener).map(|tls| Request {
+                    status: vec![ROOT_STATUSES],
+                    ..Request::root(SocketAddr::new(ip, own), tls)
+                }),
                 None => None,
             };
 
-            let Some((outcome, request)) = request.and_then(|it| self.try_probe(&it, listener))
-            else {
+            let Some(probe) = request.and_then(|request| self.try_probe(&request, listener)) else {
                 continue;
             };
+            let outcome = probe.outcome;
             if best.as_ref().is_none_or(|best| outcome < best.outcome) {
-                best = Some(Probe { request, outcome, port: own, is_rate_limited });
+                best = Some(probe);
             }
             if outcome <= Outcome::Passes {
                 break;
@@ -166,40 +214,37 @@ impl Subject<'_> {
     }
 
     /// The best form of `request` on one listener.
-    fn try_probe(&self, request: &Request, listener: &Listener) -> Option<(Outcome, Request)> {
-        let variants = request.variants(listener);
+    fn try_probe(&self, request: &Request, listener: &Listener) -> Option<Probe> {
+        let mut variants = request.variants(listener);
         let Some(address) = client_address(listener, &self.local) else {
             // No default server, login or access rule changes the response to a malformed request.
             let named = variants.into_iter().min_by_key(|it| it.host.is_none())?;
-            return may_speak_http(listener).then(|| (Outcome::Untested, named.malformed()));
+            return may_speak_http(listener)
+                .then(|| Probe::of(listener, named.malformed(), Outcome::Untested));
         };
 
-        let mut results: Vec<(Outcome, Request)> = Vec::new();
-        for mut request in self.in_time(variants) {
-            let has_content = results.iter().any(|(outcome, _)| *outcome <= Outcome::LocalContent);
+        // Adding a site can change the default server, but not the server that a name selects.
+        variants
+            .sort_by_key(|request| request.host.as_ref().is_none_or(|name| name == "localhost"));
+
+        let mut results: Vec<Probe> = Vec::new();
+        for request in self.in_time(variants) {
+            let has_content = results.iter().any(|probe| probe.outcome <= Outcome::LocalContent);
             if has_content && request.is_forwarded(listener) == Some(false) {
                 continue;
             }
 
-            let result =
-                Request { status: (200..300).collect(), ..request.clone() }.send(address, None);
-            let Some(outcome) = Outcome::of(&result, &request, listener) else { continue };
-            if outcome <= Outcome::Passes {
-                return Some((outcome, request));
+            let Some(probe) = test_request(request, listener, address) else { continue };
+            if probe.outcome <= Outcome::Passes {
+                return Some(probe);
             }
-
-            if let Err(Failure::Status(status @ 400..500)) = result {
-                request.status = vec![200, 301, 302, status];
-            }
-            results.push((outcome, request));
+            results.push(probe);
         }
 
-        // A site's own response is better evidence than that of the default server.
-        let best = results.into_iter().min_by_key(|(outcome, it)| (*outcome, it.host.is_none()));
-        best.or_else(|| {
+        results.into_iter().min_by_key(|probe| probe.outcome).or_else(|| {
             let malformed =
                 may_speak_http(listener).then(|| request.clone().malformed().variants(listener))?;
-            Some((Outcome::Malformed, self.first_rejected(malformed, address)?))
+            Some(Probe::of(listener, self.first_rejected(malformed, address)?, Outcome::Malformed))
         })
     }
 
@@ -229,10 +274,28 @@ impl Subject<'_> {
             Outcome::Untested => self.warn(&format!("the probe cannot be tested without the VIP. It sends a malformed request, {fix}")),
         }
 
-        if probe.is_rate_limited {
+        if probe.is_rate_limited() {
             self.warn("the load balancer limits the requests of each client, so each node probes only every 5 s; exempt the nodes from any stricter limit");
         }
     }
+}
+
+/// Sends `request` with the timeout that the daemon would use. Returns `None` if the request is unusable.
+fn test_request(mut request: Request, listener: &Listener, address: SocketAddr) -> Option<Probe> {
+    let strict = Request { status: vec![200..=299], ..request.clone() };
+    let send = |timeout| (timeout, strict.send_within(timeout, address, None).map(drop));
+    let (timeout, result) = match send(VipProbe::DEFAULT_TIMEOUT) {
+        (_, Err(Failure::Timeout(_))) => send(LONG_TIMEOUT),
+        answered => answered,
+    };
+
+    let outcome = Outcome::of(&result, &request, listener)?;
+    if let Err(Failure::Status(status @ 400..500)) = result
+        && request.status.is_empty()
+    {
+        request.status = vec![DEFAULT_STATUSES, status..=status];
+    }
+    Some(Probe { timeout, ..Probe::of(listener, request, outcome) })
 }
 
 /// Whether the listener's clients use HTTPS or HTTP; `None` if they probably use neither.

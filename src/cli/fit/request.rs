@@ -1,6 +1,7 @@
 //! The HTTP request of a generated check or probe, which can be sent and written as TOML.
 
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
@@ -25,15 +26,15 @@ pub(super) struct Request {
     pub(super) proxy_protocol: bool,
     pub(super) is_malformed: bool,
     /// The accepted statuses. Empty means any 2xx or 3xx.
-    pub(super) status: Vec<u16>,
+    pub(super) status: Vec<RangeInclusive<u16>>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum Failure {
     #[error("status {0}")]
     Status(u16),
-    #[error("no response within {TIMEOUT:?}")]
-    Timeout,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
     #[error("{0}")]
     Other(String),
 }
@@ -47,7 +48,14 @@ impl Request {
 
     /// The request that nginx and HAProxy reject themselves, before they choose a backend.
     pub(super) fn malformed(self) -> Self {
-        Self { is_malformed: true, status: vec![BAD_REQUEST], ..self }
+        Self { is_malformed: true, status: vec![BAD_REQUEST..=BAD_REQUEST], ..self }
+    }
+
+    /// The same request, with `address` in place of the URL's host and port.
+    pub(super) fn sent_to(&self, address: SocketAddr) -> Option<Self> {
+        let target = self.url.parse::<HttpTarget>().ok()?;
+        let host = self.host.clone().unwrap_or_else(|| target.host_header().to_string());
+        Some(Self { url: target.sent_to(address)?.to_string(), host: Some(host), ..self.clone() })
     }
 
     /// The forms in which `listener` may accept this request: first unchanged, and then with each server name.
@@ -82,7 +90,7 @@ impl Request {
     }
 
     /// Whether the user has chosen a site in the URL.
-    fn names_site(&self) -> bool {
+    pub(super) fn names_site(&self) -> bool {
         let is_site = |name: &str| name != "localhost" && name.parse::<IpAddr>().is_err();
         self.url.parse::<HttpTarget>().is_ok_and(|it| is_site(it.server_name()))
     }
@@ -93,13 +101,23 @@ impl Request {
 
     /// Sends the request to `address`. The response must contain `text`, if that is given.
     pub(super) fn send(&self, address: SocketAddr, text: Option<&str>) -> Result<(), Failure> {
+        self.send_within(TIMEOUT, address, text).map(drop)
+    }
+
+    /// Like [`Self::send`], with a different timeout. Returns the accepted status.
+    pub(super) fn send_within(
+        &self,
+        limit: Duration,
+        address: SocketAddr,
+        text: Option<&str>,
+    ) -> Result<u16, Failure> {
         let invalid_length = (CONTENT_LENGTH, HeaderValue::from_static(INVALID_LENGTH));
         let options = HttpOptions {
             host: self.host.as_ref().and_then(|it| it.parse().ok()),
             headers: Vec::from_iter(self.is_malformed.then_some(invalid_length)),
             trust: if self.insecure { Trust::Any } else { Trust::System },
             proxy_protocol: self.proxy_protocol.then_some(ProxyProtocol::V1),
-            status: self.status.clone(),
+            status: self.status.iter().cloned().flatten().collect(),
             body: text.map(str::to_owned),
             ..HttpOptions::default()
         };
@@ -111,16 +129,22 @@ impl Request {
             .and_then(|it| it.with_options(options).sent_to(address));
         let client = HttpClient::new(target.ok_or(Failure::Other("the URL is invalid".into()))?);
 
-        let sent = block_on(async { tokio::time::timeout(TIMEOUT, client.get()).await });
+        let sent = block_on(async { tokio::time::timeout(limit, client.get_status(&[])).await });
         match sent.map_err(|error| Failure::Other(error.to_string()))? {
-            Ok(Ok(())) => Ok(()),
+            Ok(Ok(status)) => Ok(status),
             Ok(Err(HttpError::Status(status))) => Err(Failure::Status(status)),
             Ok(Err(error)) => Err(Failure::Other(error.to_string())),
-            Err(_) => Err(Failure::Timeout),
+            Err(_) => Err(Failure::Timeout(limit)),
         }
     }
 
     pub(super) fn to_toml(&self) -> String {
+        let status = |range: &RangeInclusive<u16>| match (range.start(), range.end()) {
+            (first, last) if first == last => first.to_string(),
+            (first, last) => format!("\"{first}-{last}\""),
+        };
+        let statuses: Vec<_> = self.status.iter().map(status).collect();
+
         let keys = [
             Some(format!("url = {}", toml_string(&self.url))),
             self.host.as_ref().map(|it| format!("host = {}", toml_string(it))),
@@ -128,7 +152,7 @@ impl Request {
             self.proxy_protocol.then(|| "proxy_protocol = \"v1\"".to_owned()),
             self.is_malformed
                 .then(|| format!("headers = {{ Content-Length = \"{INVALID_LENGTH}\" }}")),
-            (!self.status.is_empty()).then(|| format!("status = {:?}", self.status)),
+            (!self.status.is_empty()).then(|| format!("status = [{}]", statuses.join(", "))),
         ];
         format!("{{ {} }}", keys.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }

@@ -61,6 +61,7 @@ impl Subject<'_> {
             ));
         }
         lines.extend(probes.iter().map(|it| format!("probe: {}", it.describe())));
+        lines.extend(probes.iter().filter_map(Probe::describe_choice).collect::<BTreeSet<_>>());
 
         Some(lines.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n  "))
     }

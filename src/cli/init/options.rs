@@ -38,6 +38,9 @@ pub(super) struct ClusterArgs {
     /// Request this URL from the other nodes, to detect outages of the VIP. Recommended. Default: `/` on the first
     /// VIP. An Elastic IP, or an undiscovered port other than 80, 443, 8080 and 8443, requires the URL.
     ///
+    /// If the request passes on the local load balancer, it also becomes a comparative check, which fails over when
+    /// only the master returns errors.
+    ///
     /// With `--active-active`, each VIP has its own probe. To specify URLs, repeat the option in the order of `--vip`.
     #[arg(long = "probe", value_name = "URL", num_args = 0..=1, default_missing_value = ProbeArg::AUTO)]
     pub(super) probes: Vec<ProbeArg>,

@@ -62,6 +62,7 @@ impl Service {
         let Some(me) = me else {
             service.add_queue_check(plan, proxy, &[]);
             service.state_assumptions(proxy, "this machine is not one of the load balancers");
+            service.warn_about_untested_probes();
             return Ok(service);
         };
 
@@ -124,6 +125,7 @@ impl Service {
             service.state_assumptions(proxy, &fit::why_unknown(&found));
         }
 
+        service.warn_about_untested_probes();
         service.warnings.append(&mut subject.warnings);
         let mut seen = BTreeSet::new();
         service.warnings.retain(|it| seen.insert(it.clone()));
@@ -170,7 +172,8 @@ impl Service {
         }
     }
 
-    /// Replaces the assumed probe of `group` with a tested one, or removes it if it could never pass.
+    /// Replaces the assumed probe of `group` with a tested one, or removes it if it could never pass. Adds the
+    /// comparative check with the same request.
     fn test_probe(&mut self, plan: &Plan, group: &Group, mut subject: Subject<'_>) {
         let Some(target) = &group.probe else { return };
 
@@ -186,10 +189,19 @@ impl Service {
         }
 
         match subject.probe(target) {
-            Some(probe) => self.probes.insert(group.name.clone(), probe),
+            Some(probe) => {
+                self.checks.extend(subject.comparative_check(&group.name, &probe));
+                self.probes.insert(group.name.clone(), probe)
+            }
             None => self.probes.remove(&group.name),
         };
         self.warnings.append(&mut subject.warnings);
+    }
+
+    fn warn_about_untested_probes(&mut self) {
+        if self.probes.values().any(Probe::is_assumed) {
+            self.warnings.push(fit::omitted_check_warning("the probe was not tested"));
+        }
     }
 
     pub(super) fn is_all_bridged(&self, plan: &Plan) -> bool {

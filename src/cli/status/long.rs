@@ -73,6 +73,9 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
             check.since,
             check.reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"))
         )?;
+        if check.comparative {
+            writeln!(text, "  {:<12} comparative: a failure counts only while a peer passes", "")?;
+        }
         if let Some(at) = &check.certificate_expires {
             writeln!(text, "  {:<12} certificate valid until {at}", "")?;
         }

@@ -24,9 +24,11 @@ pub(super) enum Condition {
     Quorum,
     /// This node is ready, and can take over each of its groups of which it is not master.
     Eligible,
-    /// Every fatal check has passed in a run that began after the command did, and the standby passes its weighted
-    /// checks if the master does.
+    /// Every fatal or comparative check has passed in a run that began after the command did, and the standby passes its
+    /// weighted checks if the master does.
     Checks,
+    /// The probe's request passes on this node's load balancer.
+    Site,
     /// Every group has a master that serves it.
     Master,
     /// No node reports a failing probe or failing claims.
@@ -44,12 +46,11 @@ pub(super) struct Unmet {
     pub(super) message: String,
 }
 
-/// The alarms that show, on any node, that a VIP may not be serving clients.
-const TRAFFIC_ALARMS: [&str; 2] = ["vip-unreachable", "claim-failing"];
+pub(super) const ALLOW_ERRORS_HINT: &str = "if that is intended, use --allow-errors";
 
 /// Returns the conditions that do not hold. It is safe to continue if there are none. `waited` is the time from the
-/// start of the command to the request for `status`.
-pub(super) fn unmet(status: &StatusDocument, waited: Duration) -> Vec<Unmet> {
+/// start of the command to the request for `status`. `allow_errors` waives the conditions that test the site.
+pub(super) fn unmet(status: &StatusDocument, waited: Duration, allow_errors: bool) -> Vec<Unmet> {
     let node = &status.node;
     let voting_delay = (status.muted_ms > 0)
         .then(|| format!("{node} has restarted and does not vote for {} ms", status.muted_ms));
@@ -61,15 +62,22 @@ pub(super) fn unmet(status: &StatusDocument, waited: Duration) -> Vec<Unmet> {
         (Condition::Quorum, missing_votes(status)),
         (Condition::Eligible, not_ready(status)),
         (Condition::Drill, drill),
-        (Condition::Traffic, traffic_alarm(status)),
+        (Condition::Traffic, alarm_on_any_node(status, "claim-failing")),
+        (
+            Condition::Traffic,
+            alarm_on_any_node(status, "vip-unreachable").filter(|_| !allow_errors),
+        ),
     ];
 
-    reasons.extend(status.checks.iter().map(|it| (Condition::Checks, unproven(node, it, waited))));
+    let required =
+        status.checks.iter().filter(|check| check.fatal || check.comparative && !allow_errors);
+    reasons.extend(required.map(|check| (Condition::Checks, unproven(node, check, waited))));
     for group in &status.groups {
-        reasons.push((Condition::Traffic, failing_probe(node, group)));
-        reasons.push((Condition::Master, not_served(group)));
+        reasons.push((Condition::Traffic, failing_probe(node, group).filter(|_| !allow_errors)));
+        reasons.push((Condition::Master, not_served(group, allow_errors)));
         reasons.push(no_takeover(node, group));
         reasons.push((Condition::Checks, weaker_standby(status, group)));
+        reasons.push((Condition::Standby, defective_standby(group).filter(|_| !allow_errors)));
     }
 
     let reasons = reasons.into_iter();
@@ -107,7 +115,8 @@ fn not_ready(status: &StatusDocument) -> Option<String> {
     if status.preflight.checked_ms_ago.is_none() {
         return Some(format!("{node} has not finished its first preflight"));
     }
-    let check = status.checks.iter().find(|check| check.state == "unknown")?;
+    let check =
+        status.checks.iter().find(|check| check.state == "unknown" && !check.comparative)?;
     Some(format!("check {} on {node} has no result yet", check.name))
 }
 
@@ -116,18 +125,21 @@ fn not_ready(status: &StatusDocument) -> Option<String> {
 fn unproven(node: &str, check: &CheckDocument, waited: Duration) -> Option<String> {
     let is_fresh = check.passed_ms_ago.is_some_and(|age| Duration::from_millis(age) < waited);
     let name = &check.name;
-    (check.fatal && !is_fresh).then(|| match &check.reason {
+    (!is_fresh).then(|| match &check.reason {
+        Some(reason) if check.comparative => {
+            format!("check {name} on {node} failed: {reason}; {ALLOW_ERRORS_HINT}")
+        }
         Some(reason) => format!("check {name} on {node} failed: {reason}"),
         None => format!("check {name} on {node} has not run since this command started"),
     })
 }
 
-fn traffic_alarm(status: &StatusDocument) -> Option<String> {
-    let on_peer = |name: &str| {
-        let peer = status.peers.iter().find(|peer| peer.alarms.iter().any(|it| it.name == name))?;
+fn alarm_on_any_node(status: &StatusDocument, name: &str) -> Option<String> {
+    alarm(status, name).or_else(|| {
+        let peer =
+            status.peers.iter().find(|peer| peer.alarms.iter().any(|alarm| alarm.name == name))?;
         Some(format!("{} has the alarm {name}; run `sudo vipward status` there", peer.name))
-    };
-    TRAFFIC_ALARMS.into_iter().find_map(|name| alarm(status, name).or_else(|| on_peer(name)))
+    })
 }
 
 fn failing_probe(node: &str, group: &GroupDocument) -> Option<String> {
@@ -136,7 +148,7 @@ fn failing_probe(node: &str, group: &GroupDocument) -> Option<String> {
     Some(format!("the probe of group {} from {node} fails: {reason}", group.name))
 }
 
-fn not_served(group: &GroupDocument) -> Option<String> {
+fn not_served(group: &GroupDocument, allow_errors: bool) -> Option<String> {
     let name = &group.name;
     if let Some(held) = &group.held {
         return Some(format!("group {name}: its master {} is restarting", held.node));
@@ -146,7 +158,8 @@ fn not_served(group: &GroupDocument) -> Option<String> {
     }
 
     // A daemon of an earlier release does not report `served_by`.
-    let verdict = group.verdict.as_ref()?;
+    let verdict =
+        group.verdict.as_ref().filter(|verdict| !(allow_errors && verdict.only_probe_fails))?;
     let is_served = matches!(verdict.level.as_str(), "ok" | "at-risk")
         && (verdict.served_by.is_none() || verdict.served_by == group.master);
     (!is_served).then(|| format!("group {name}: {}", verdict.sentence))
@@ -163,6 +176,15 @@ fn weaker_standby(status: &StatusDocument, group: &GroupDocument) -> Option<Stri
     let verdict = group.verdict.as_ref().filter(|it| it.level == "at-risk")?;
     let standby = verdict.able.iter().find(|it| it.able && is_weakened(&it.node))?;
     Some(format!("a weighted check is not passing on {}", standby.node))
+}
+
+/// A planned move requires a standby that would serve as well as the master.
+fn defective_standby(group: &GroupDocument) -> Option<String> {
+    let standbys = group.verdict.as_ref()?.able.iter().filter(|standby| standby.able);
+    let defects: Option<Vec<String>> = standbys
+        .map(|standby| Some(format!("{} {}", standby.node, standby.defect.as_ref()?)))
+        .collect();
+    defects?.into_iter().next()
 }
 
 /// A standby must itself be able to take over. On any other node, one such standby is enough.
@@ -190,6 +212,10 @@ mod tests {
 
     /// Returns the unmet conditions of the healthy standby `lb-b`, after replacing values in its status.
     fn unmet_with(changes: &[(&str, Value)]) -> Vec<Condition> {
+        unmet_allowing(false, changes)
+    }
+
+    fn unmet_allowing(errors: bool, changes: &[(&str, Value)]) -> Vec<Condition> {
         let peer =
             |name: &str| json!({"name": name, "role": "-", "alarms": [], "links": [{"up": true}]});
         let mut status = json!({
@@ -198,13 +224,16 @@ mod tests {
             "checks": [{"state": "passing", "fatal": true, "passed_ms_ago": 900}], "peers": [peer("lb-a"), peer("witness")],
             "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "probe": null, "verdict": {
                 "group": "web", "level": "ok", "served_by": "lb-a", "sentence": "-", "why": [], "do": [],
-                "able": [{"node": "lb-b", "able": true}]}}],
+                "only_probe_fails": false, "able": [{"node": "lb-b", "able": true}]}}],
         });
 
         for (pointer, value) in changes {
             *status.pointer_mut(pointer).unwrap() = value.clone();
         }
-        unmet(&document(&status), Duration::from_secs(1)).iter().map(|it| it.condition).collect()
+        unmet(&document(&status), Duration::from_secs(1), errors)
+            .iter()
+            .map(|it| it.condition)
+            .collect()
     }
 
     fn alarms(name: &str) -> Value {
@@ -238,6 +267,30 @@ mod tests {
             ("/drill", json!({"id": "-", "fault": "-", "node": "lb-a"}), Condition::Drill),
         ] {
             assert_eq!(unmet_with(&[(pointer, value)]), [condition], "{pointer}");
+        }
+    }
+
+    #[test]
+    fn only_errors_of_the_site_can_be_waived() {
+        let down = || ("/groups/0/verdict/level", json!("down"));
+        for changes in [
+            vec![("/checks/0", json!({"state": "unknown", "comparative": true}))],
+            vec![("/groups/0/probe", json!({"state": "failing"}))],
+            vec![("/peers/1/alarms", alarms("vip-unreachable"))],
+            vec![(
+                "/groups/0/verdict/able/0",
+                json!({"node": "lb-b", "able": true, "defect": "-"}),
+            )],
+            vec![down(), ("/groups/0/verdict/only_probe_fails", json!(true))],
+        ] {
+            assert_eq!(unmet_with(&changes).len(), 1, "{changes:?}");
+            assert_eq!(unmet_allowing(true, &changes), [], "{changes:?}");
+        }
+
+        for change in
+            [down(), ("/alarms", alarms("claim-failing")), ("/checks/0/passed_ms_ago", Value::Null)]
+        {
+            assert_eq!(unmet_allowing(true, &[change]).len(), 1);
         }
     }
 

@@ -3,6 +3,7 @@
 mod conditions;
 mod connections;
 mod loaded;
+mod site;
 
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ const STABLE_PERIOD: Duration = Duration::from_secs(1);
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that a new preflight may take, even if `--timeout` expires first, and the pause after a failed one.
 const PREFLIGHT_PERIOD: Duration = Duration::from_secs(10);
+/// The pause after a failed local probe, which must not trip a rate limit.
+const SITE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The output of `vipward wait --json`.
 #[derive(Serialize)]
@@ -30,23 +33,37 @@ struct WaitDocument<'a> {
     waiting_for: &'a [Unmet],
 }
 
+/// The conditions that the operator waives.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct Allowed {
+    /// Accept changed files that the load balancer has not reloaded, such as ACLs that were also updated through
+    /// HAProxy's runtime API.
+    #[arg(long = "allow-unloaded")]
+    unloaded: bool,
+    /// Accept that the probe and comparative checks fail, after an intended change such as a maintenance page or a
+    /// new login. Also accept a standby's expired certificate.
+    #[arg(long = "allow-errors")]
+    errors: bool,
+}
+
 pub(super) async fn wait(
     daemon: &SocketArgs,
     limit: Duration,
-    allow_unloaded: bool,
+    allowed: Allowed,
     json: bool,
 ) -> Exit {
     let started = Instant::now();
     let mut checks_since = started;
     let left = || limit.saturating_sub(started.elapsed());
     let mut safe_since = None;
-    let mut announced = Vec::new();
+    let (mut announced, mut notes) = (Vec::new(), Vec::new());
 
     let unmet = loop {
-        let mut unmet = match poll(daemon, checks_since, left().max(MIN_RESPONSE_TIMEOUT)).await {
-            Ok(unmet) => unmet,
-            Err(error) => return report_client_error(&error),
-        };
+        let mut unmet =
+            match poll(daemon, allowed, checks_since, left().max(MIN_RESPONSE_TIMEOUT)).await {
+                Ok(unmet) => unmet,
+                Err(error) => return report_client_error(&error),
+            };
 
         safe_since = unmet.is_empty().then(|| safe_since.unwrap_or_else(Instant::now));
         let awaits_checks = unmet.iter().any(|it| it.condition == Condition::Checks)
@@ -56,8 +73,16 @@ pub(super) async fn wait(
         let mut pause = POLL_INTERVAL;
         if has_expired || safe_since.is_some_and(|since| since.elapsed() >= STABLE_PERIOD) {
             let time_limit = left().max(PREFLIGHT_PERIOD);
-            if !allow_unloaded && unmet.iter().all(|it| it.condition != Condition::Daemon) {
-                unmet.extend(loaded::unmet(&Client::new(&daemon.socket()), time_limit).await);
+            let client = Client::new(&daemon.socket());
+            let has_daemon = unmet.iter().all(|unmet| unmet.condition != Condition::Daemon);
+            if has_daemon && !allowed.unloaded {
+                unmet.extend(loaded::unmet(&client, time_limit).await);
+            }
+
+            if has_daemon && !allowed.errors && (has_expired || unmet.is_empty()) {
+                let (failures, untested) = site::test(&client).await;
+                unmet.extend(failures);
+                (notes, pause) = (untested, SITE_PERIOD);
             }
 
             if unmet.is_empty() {
@@ -83,6 +108,7 @@ pub(super) async fn wait(
         sleep(pause).await;
     };
 
+    notes.iter().for_each(|note| print::err(format_args!("note: {note}")));
     if unmet.is_empty() {
         connections::report(&Client::new(&daemon.socket()), MIN_RESPONSE_TIMEOUT).await;
     }
@@ -92,6 +118,7 @@ pub(super) async fn wait(
 /// Returns the unmet conditions, or an error that waiting cannot resolve.
 async fn poll(
     daemon: &SocketArgs,
+    allowed: Allowed,
     started: Instant,
     time_limit: Duration,
 ) -> Result<Vec<Unmet>, ClientError> {
@@ -100,7 +127,7 @@ async fn poll(
     let waited = started.elapsed();
 
     let message = match timeout(time_limit, client.status()).await {
-        Ok(Ok(status)) => return Ok(conditions::unmet(&status, waited)),
+        Ok(Ok(status)) => return Ok(conditions::unmet(&status, waited, allowed.errors)),
         Ok(Err(error @ ClientError::NoDaemon { .. })) => error.to_string(),
         Ok(Err(error)) => return Err(error),
         Err(_) => "the daemon is not responding".to_owned(),

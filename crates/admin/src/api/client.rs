@@ -19,8 +19,8 @@ use super::handle::{COMMAND_TIMEOUT, DIFF_TIMEOUT, JOURNALS_TIMEOUT, RELOAD_TIME
 use super::reload::{ReloadCommand, ReloadDocument};
 use super::routes::MessageBody;
 use super::{
-    CheckReport, EventQuery, ExplainDocument, OperatorCommand, SignalsDocument, StatusDocument,
-    SyncRequest, TuningDocument, UnloadedDocument,
+    CheckFinding, CheckReport, EventQuery, ExplainDocument, OperatorCommand, SignalsDocument,
+    StatusDocument, SyncRequest, TuningDocument, UnloadedDocument,
 };
 use crate::journal::FailoverSummary;
 
@@ -214,6 +214,19 @@ impl Client {
         let response = self.request_if_supported(Method::GET, "/v1/unloaded", Vec::new()).await?;
         let paths = response.map(|bytes| serde_json::from_slice(&bytes));
         paths.transpose().map_err(|error| self.unexpected(&error))
+    }
+
+    /// Lets the daemon send each probe's request to the local load balancer. Returns `None` if the daemon is too old to
+    /// support the request.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`].
+    pub async fn local_probes(&self) -> Result<Option<Vec<CheckFinding>>, ClientError> {
+        let response =
+            self.request_if_supported(Method::GET, "/v1/local-probes", Vec::new()).await?;
+        let findings = response.map(|bytes| serde_json::from_slice(&bytes));
+        findings.transpose().map_err(|error| self.unexpected(&error))
     }
 
     /// Fetches the predicted effect of each failure in `group`, by default the least healthy group.

@@ -127,6 +127,9 @@ pub struct VerdictDocument {
     /// example while a new master's claims fail.
     #[serde(default)]
     pub served_by: Option<String>,
+    /// Whether the level is `down` only because the probe fails.
+    #[serde(default)]
+    pub only_probe_fails: bool,
     /// The health status as text.
     pub sentence: String,
     /// The reasons for the health status.
@@ -159,6 +162,10 @@ pub struct SuccessorDocument {
     /// How to make the node able to take over.
     #[serde(rename = "do")]
     pub remedy: Option<String>,
+    /// Why a planned move to the node requires `--force`: a comparative check or a certificate that is worse than the
+    /// master's. Prefix the text with the node's name to get a full sentence.
+    #[serde(default)]
+    pub defect: Option<String>,
 }
 
 /// A load balancer that its next reboot would quarantine.
@@ -375,6 +382,9 @@ pub struct CheckDocument {
     /// Whether a failure of the check makes this node ineligible to be master.
     #[serde(default)]
     pub fatal: bool,
+    /// Whether a failure of the check counts against this node only while an eligible peer passes it.
+    #[serde(default)]
+    pub comparative: bool,
     /// Time since the start of the check's last run, if that run passed.
     #[serde(default)]
     pub passed_ms_ago: Option<u64>,

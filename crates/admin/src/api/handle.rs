@@ -73,6 +73,11 @@ pub enum AdminRequest {
         /// Receives the paths.
         reply: oneshot::Sender<UnloadedDocument>,
     },
+    /// Send each probe's request to the local load balancer.
+    LocalProbes {
+        /// Receives one result for each probe.
+        reply: oneshot::Sender<Vec<CheckFinding>>,
+    },
     /// Predict the effect of each possible failure.
     Explain {
         /// The group name; `None` selects the least healthy group.
@@ -310,6 +315,11 @@ impl DaemonHandle {
     /// Scans the compared files, and returns those that the load balancer has not loaded.
     pub(super) async fn unloaded(&self) -> Option<UnloadedDocument> {
         self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Unloaded { reply }).await
+    }
+
+    /// Sends each probe's request to the local load balancer.
+    pub(super) async fn local_probes(&self) -> Option<Vec<CheckFinding>> {
+        self.ask(PREFLIGHT_TIMEOUT, |reply| AdminRequest::LocalProbes { reply }).await
     }
 
     /// Predicts the effect of each possible failure.

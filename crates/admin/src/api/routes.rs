@@ -108,6 +108,7 @@ pub fn operator_routes(handle: DaemonHandle) -> Router {
         .route("/v1/diff/{node}", get(diff))
         .route("/v1/sync", post(sync).layer(DefaultBodyLimit::max(MAX_SYNC_BODY_BYTES)))
         .route("/v1/unloaded", get(unloaded))
+        .route("/v1/local-probes", get(local_probes))
         .route("/v1/check", get(check))
         .route("/v1/explain", get(explain))
         .route("/v1/moves", get(moves))
@@ -309,6 +310,14 @@ async fn sync(
         Ok(body) => body.into_response(),
         Err(message) => (StatusCode::CONFLICT, Json(MessageBody { message })).into_response(),
     }
+}
+
+async fn local_probes(State(shared): State<RouteState>) -> Response {
+    shared
+        .handle
+        .local_probes()
+        .await
+        .map_or_else(unresponsive, |findings| Json(findings).into_response())
 }
 
 async fn unloaded(State(shared): State<RouteState>) -> Response {

@@ -44,6 +44,7 @@ fn handle(status: Option<Status>) -> DaemonHandle {
                 (
                     AdminRequest::Reload(_)
                     | AdminRequest::Sync { .. }
+                    | AdminRequest::LocalProbes { .. }
                     | AdminRequest::Unloaded { .. },
                     _,
                 ) => {}

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::scalars::{HumanDuration, Kind};
+use crate::typed::VipProbe;
 
 /// An HTTP request.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -39,9 +40,9 @@ pub(crate) struct RawRequest {
     /// Whether to accept any server certificate. A health check still reports the certificate's expiry date.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
-    /// The accepted status codes. Default: any 2xx or 3xx.
-    #[schemars(length(min = 1, max = 32), inner(range(min = 200, max = 599)))]
-    pub status: Option<Vec<u16>>,
+    /// The accepted status codes or ranges of codes, such as `["200-299", 401]`. Default: any 2xx or 3xx.
+    #[schemars(length(min = 1, max = 32))]
+    pub status: Option<Vec<RawStatus>>,
     /// Text that the first 256 KiB of the response body must contain.
     #[schemars(length(min = 1, max = 1024))]
     pub body: Option<String>,
@@ -50,6 +51,16 @@ pub(crate) struct RawRequest {
     /// A Unix socket to connect to instead of the URL's host and port.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub unix_socket: Option<PathBuf>,
+}
+
+/// Accepted HTTP status codes.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(untagged)]
+pub(crate) enum RawStatus {
+    /// One code.
+    Code(#[schemars(range(min = 200, max = 599))] u16),
+    /// A range, such as "200-299".
+    Range(String),
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
@@ -84,7 +95,7 @@ impl Default for RawProbe {
         Self {
             http: None,
             interval: HumanDuration::from_millis(500),
-            timeout: HumanDuration::from_secs(1),
+            timeout: HumanDuration(VipProbe::DEFAULT_TIMEOUT),
             alarm_after: HumanDuration::from_secs(15),
         }
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::RawStatus;
 use crate::lvs::{LvsForward, LvsOnDown, LvsProtocol};
 use crate::scalars::{Command, HumanDuration, Kind};
 
@@ -219,16 +220,6 @@ pub(crate) struct RawLvsCheck {
     /// Consecutive failures that mark the check as failing, and the real server as down.
     #[schemars(range(min = 1, max = 100))]
     pub fall: u32,
-}
-
-/// Accepted HTTP status codes.
-#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
-#[serde(untagged)]
-pub(crate) enum RawStatus {
-    /// One code.
-    Code(#[schemars(range(min = 200, max = 599))] u16),
-    /// A range, such as "200-299".
-    Range(String),
 }
 
 impl Default for RawLvsCheck {

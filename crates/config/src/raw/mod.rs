@@ -289,6 +289,9 @@ pub(super) struct RawCheck {
     /// Whether a failing check makes the node ineligible to be master. A master on which the check fails resigns if a
     /// standby can take over.
     pub fatal: bool,
+    /// Whether a failing check counts against the node only while an eligible peer passes it. Use this instead of `fatal`
+    /// or `weight` for a check that depends on a backend. It moves a group at most once an hour.
+    pub comparative: bool,
     /// The groups that the check affects. Default: all.
     #[schemars(length(min = 1))]
     pub groups: Option<Vec<String>>,
@@ -312,6 +315,7 @@ impl Default for RawCheck {
             fall: 3,
             weight: None,
             fatal: false,
+            comparative: false,
             groups: None,
         }
     }

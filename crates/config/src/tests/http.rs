@@ -17,7 +17,7 @@ fn with_group_key(key: &str) -> String {
 
 #[test]
 fn checks_the_probe_and_drills_accept_the_same_request() {
-    let request = r#"{ url = "https://10.0.1.99/", host = "a.test", sni = "b.test", ca_file = "/ca.pem", headers = { X-Key = "1" }, status = [204], body = "ok", proxy_protocol = "v2" }"#;
+    let request = r#"{ url = "https://10.0.1.99/", host = "a.test", sni = "b.test", ca_file = "/ca.pem", headers = { X-Key = "1" }, status = [204, "401-403"], body = "ok", proxy_protocol = "v2" }"#;
     let text = with_group_key(&format!("probe.http = {request}"))
         .replace(HTTP, &format!("http = {request}"));
     let config = good(&format!("{text}\n[drills]\nprobe = {request}\n"));
@@ -29,7 +29,7 @@ fn checks_the_probe_and_drills_accept_the_same_request() {
         trust: Trust::File("/ca.pem".into()),
         unix_socket: None,
         proxy_protocol: Some(ProxyProtocol::V2),
-        status: vec![204],
+        status: vec![204, 401, 402, 403],
         body: Some("ok".into()),
     });
     assert_eq!(expected.port(), 443);
@@ -47,6 +47,8 @@ fn an_invalid_option_is_reported_at_its_key() {
         ("headers = { Host = \"a\" }", "headers.Host"),
         ("headers = { X = \"a\\r\\nb\" }", "headers.X"),
         ("status = [99]", "status[0]"),
+        ("status = [\"499-200\"]", "status"),
+        ("status = [\"2xx\"]", "status"),
         ("proxy_protocol = \"v3\"", "proxy_protocol"),
         ("unix_socket = \"nginx.sock\"", "unix_socket"),
     ] {
@@ -87,4 +89,25 @@ fn defaults_that_are_written_out_do_not_change_the_digest() {
     };
     assert_eq!(digest(""), digest("probe.interval = \"500ms\"\nprobe.http.insecure = false"));
     assert_ne!(digest(""), digest("probe.http.insecure = true"));
+}
+
+#[test]
+fn a_comparative_check_has_no_other_effect() {
+    let with = |keys| config_with("fatal = true", keys);
+    let config = good(&with("comparative = true"));
+    assert_eq!(config.checks[0].effect, vipward_core::CheckEffect::Comparative);
+
+    for keys in
+        ["comparative = true\nfatal = true", "comparative = true\nweight = 5", "comparative = 1"]
+    {
+        assert_eq!(error_keys(&with(keys)), ["checks[0].comparative"]);
+    }
+    let with_grace = with("comparative = true").replace(HTTP, "process = 'nginx'\ngrace = '1s'");
+    assert_eq!(error_keys(&with_grace), ["checks[0].grace"]);
+
+    let unused = good(&with("fatal = true\ncomparative = false"));
+    assert!(
+        !unused.canonical.contains("comparative"),
+        "the digests of existing files would change"
+    );
 }

@@ -235,6 +235,19 @@ fn timeout(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> HumanDu
 
 fn effect(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<CheckEffect> {
     let weighed = diagnostics.locations.has(&format!("{path}.weight"));
+    if raw.comparative {
+        if raw.fatal || weighed {
+            let message = "set only one of comparative, fatal and weight";
+            diagnostics.error(&format!("{path}.comparative"), message);
+        }
+        if raw.grace.is_some() {
+            let message =
+                "does not apply to a comparative check; remove it, or make the check fatal";
+            diagnostics.error(&format!("{path}.grace"), message);
+        }
+        return Some(CheckEffect::Comparative);
+    }
+
     match (raw.fatal, weighed) {
         (true, false) => Some(CheckEffect::Fatal),
         (false, true) => raw.weight.map(CheckEffect::Weight),
@@ -243,11 +256,12 @@ fn effect(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<C
             None
         }
         (false, false) => {
-            if !diagnostics.has_error(&format!("{path}.fatal")) {
+            let is_invalid = |key| diagnostics.has_error(&format!("{path}.{key}"));
+            if !is_invalid("fatal") && !is_invalid("comparative") {
                 diagnostics.error(
                     path,
                     "a failure of this check would have no effect; add fatal = true, or weight \
-                     = 1..253 to lower the priority",
+                     = 1..253 to lower the priority, or comparative = true if it depends on a backend",
                 );
             }
             None

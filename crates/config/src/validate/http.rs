@@ -5,8 +5,8 @@ use hyper::http::uri::Authority;
 use rustls::pki_types::ServerName;
 use vipward_sys::http::{HttpOptions, HttpTarget, ProxyProtocol, Trust};
 
-use crate::problem::{Diagnostics, join};
-use crate::raw::{RawHttp, RawProbe, RawProxyProtocol, RawRequest};
+use crate::problem::{Diagnostics, join, shown};
+use crate::raw::{RawHttp, RawProbe, RawProxyProtocol, RawRequest, RawStatus};
 use crate::typed::VipProbe;
 
 pub(super) fn request(
@@ -91,9 +91,34 @@ fn options(raw: &RawRequest, error: &mut dyn FnMut(&str, &str)) -> HttpOptions {
             RawProxyProtocol::V1 => ProxyProtocol::V1,
             RawProxyProtocol::V2 => ProxyProtocol::V2,
         }),
-        status: raw.status.clone().unwrap_or_default(),
+        status: status_codes(raw.status.as_deref().unwrap_or_default(), error),
         body: raw.body.clone(),
     }
+}
+
+fn status_codes(list: &[RawStatus], error: &mut dyn FnMut(&str, &str)) -> Vec<u16> {
+    let code = |text: &str| text.parse::<u16>().ok().filter(|code| (200..600).contains(code));
+    let mut codes = Vec::new();
+    for status in list {
+        match status {
+            RawStatus::Code(code) => codes.push(*code),
+            RawStatus::Range(text) => {
+                let range =
+                    text.split_once('-').and_then(|(from, to)| Some(code(from)?..=code(to)?));
+                match range.filter(|range| !range.is_empty()) {
+                    Some(range) => codes.extend(range),
+                    None => error(
+                        "status",
+                        &format!(
+                            "{} is not a range of codes from 200 to 599; write it like \"200-299\"",
+                            shown(text)
+                        ),
+                    ),
+                }
+            }
+        }
+    }
+    codes
 }
 
 /// A request that is sent to a VIP, which a Unix socket cannot reach.

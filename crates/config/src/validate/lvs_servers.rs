@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::unique;
 use crate::lvs::{LvsCheck, LvsForward, LvsProbe, LvsServer, LvsServiceName};
 use crate::problem::{Diagnostics, join, shown};
-use crate::raw::{RawHttp, RawLvsCheck, RawLvsServer, RawLvsService, RawRequest, RawStatus};
+use crate::raw::{RawHttp, RawLvsCheck, RawLvsServer, RawLvsService, RawRequest};
 use crate::scalars::{Command, HumanDuration};
 
 const DEFAULT_TIMEOUT: HumanDuration = HumanDuration::from_secs(1);
@@ -202,34 +202,9 @@ fn probe(
         host: raw.host.clone(),
         ca_file: raw.ca_file.clone(),
         insecure: raw.insecure,
-        status: raw.status.as_ref().map(|list| status_codes(path, list, diagnostics)),
+        status: raw.status.clone(),
         body: raw.body.clone(),
         ..RawRequest::default()
     }));
     super::http::request(path, &request, diagnostics).map(LvsProbe::Http)
-}
-
-fn status_codes(path: &str, list: &[RawStatus], diagnostics: &mut Diagnostics) -> Vec<u16> {
-    let code = |text: &str| text.parse::<u16>().ok().filter(|code| (200..600).contains(code));
-    let mut codes = Vec::new();
-    for status in list {
-        match status {
-            RawStatus::Code(code) => codes.push(*code),
-            RawStatus::Range(text) => {
-                let range =
-                    text.split_once('-').and_then(|(from, to)| Some(code(from)?..=code(to)?));
-                match range.filter(|range| !range.is_empty()) {
-                    Some(range) => codes.extend(range),
-                    None => diagnostics.error(
-                        &join(path, "status"),
-                        format!(
-                            "{} is not a range of codes from 200 to 599; write it like \"200-299\"",
-                            shown(text)
-                        ),
-                    ),
-                }
-            }
-        }
-    }
-    codes
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 use vipward_sys::systemd::UnitError;
 
-use super::{CheckError, Runner};
+use super::{CheckError, FailureReasons, Runner};
 
 /// How often the check runs during a grace period, because no event announces a new process.
 const RUNS_PER_GRACE: u32 = 10;
@@ -37,8 +37,10 @@ impl Runner {
         &mut self,
         limit: Duration,
         grace: Duration,
+        reasons: &FailureReasons,
     ) -> Result<(), CheckError> {
         let end = Instant::now() + grace;
+        let mut restart = None;
         loop {
             let began = Instant::now();
             let result = timeout(limit, self.attempt()).await;
@@ -46,6 +48,8 @@ impl Runner {
             if began >= end || !is_exit(&result) {
                 return result;
             }
+
+            restart.get_or_insert_with(|| reasons.begin_restart());
             sleep_until(end.min(began + MIN_PAUSE.max(grace / RUNS_PER_GRACE))).await;
         }
     }
@@ -61,7 +65,7 @@ mod tests {
     use vipward_core::{CheckId, Input};
     use vipward_test_support::sample_config::config_with;
 
-    use super::super::{BridgeStatus, FailureReasons, repeat};
+    use super::super::{BridgeStatus, repeat};
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(30);
@@ -71,6 +75,7 @@ mod tests {
     struct Watched {
         program: PathBuf,
         inputs: mpsc::Receiver<Input>,
+        reasons: FailureReasons,
         _check: AbortOnDropHandle<()>,
         _directory: tempfile::TempDir,
     }
@@ -91,10 +96,11 @@ mod tests {
             let (sender, inputs) = mpsc::channel(16);
             let (reasons, run_now) = (FailureReasons::default(), watch::channel(()).1);
             let bridge = watch::channel(BridgeStatus::default()).1;
-            let task = repeat(CheckId(0), check, Duration::ZERO, sender, reasons, run_now, bridge);
+            let task =
+                repeat(CheckId(0), check, Duration::ZERO, sender, reasons.clone(), run_now, bridge);
             let _check = AbortOnDropHandle::new(tokio::spawn(task));
 
-            let mut watched = Self { program, inputs, _check, _directory: directory };
+            let mut watched = Self { program, inputs, reasons, _check, _directory: directory };
             assert_eq!(watched.next(PATIENCE).await, Some(true));
             (watched, children)
         }
@@ -157,8 +163,10 @@ mod tests {
         let (mut watched, mut processes) = Watched::start("grace = \"3s\"", 1).await;
         processes[0].kill().await.unwrap();
         watched.reports_nothing().await;
+        assert!(watched.reasons.is_restarting());
         let mut restarted = spawn(&watched.program);
         assert_eq!(watched.next(Duration::from_secs(3)).await, None);
+        assert!(!watched.reasons.is_restarting());
 
         let killed = Instant::now();
         restarted.kill().await.unwrap();

@@ -1,10 +1,11 @@
 //! Health checks. Each runs in its own task and sends every result to the core.
 //!
-//! The core interprets the results (`rise`, `fall`, `weight`, `fatal`).
+//! The core interprets the results (`rise`, `fall`, `weight`, `fatal`, `comparative`).
 
 mod accept_queue;
 mod balancer;
 mod command;
+mod comparative;
 mod exit;
 mod expiry;
 mod interface;
@@ -25,6 +26,7 @@ pub use expiry::{expiry_time, expiry_warning};
 use process::ProcessCheck;
 use reasons::CurrentExcuse;
 pub use reasons::{Excuse, FailureReasons, LastRun};
+use rustix::io::Errno;
 pub(crate) use server::ServerProbe;
 pub use targets::targeted_vip;
 use tokio::sync::{mpsc, watch};
@@ -35,10 +37,15 @@ use vipward_config::{Check, CheckKind, Config};
 use vipward_core::{CHECK_NOT_RUNNABLE, CheckEffect, CheckId, Input, NodeId, Random};
 use vipward_sys::clock;
 use vipward_sys::http::{HttpClient, HttpError};
+use vipward_sys::netlink::is_errno;
 use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
 
 use crate::Context;
 use crate::seamless::BridgeStatus;
+
+/// This host is out of descriptors, memory or ports.
+const LOCAL_ERRORS: [Errno; 6] =
+    [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::ADDRNOTAVAIL, Errno::AGAIN];
 
 /// Why a check did not pass.
 #[derive(Debug, thiserror::Error)]
@@ -78,6 +85,14 @@ impl CheckError {
     fn is_unrunnable(&self) -> bool {
         matches!(self, Self::NotRun { .. })
     }
+
+    /// Whether this host could not run the check, which is no evidence of the target's health.
+    fn is_local(&self) -> bool {
+        if let Self::Io(error) | Self::Http(HttpError::Io(error)) = self {
+            return LOCAL_ERRORS.iter().any(|errno| is_errno(error, *errno));
+        }
+        self.is_unrunnable() || matches!(self, Self::Http(HttpError::Trust(_)))
+    }
 }
 
 /// The result of running a check once.
@@ -96,7 +111,7 @@ pub async fn run_once(config: &Config, me: NodeId) -> Vec<(String, CheckOutcome)
     let mut tries = JoinSet::new();
     for (index, check) in config.checks_of(me).cloned().enumerate() {
         tries.spawn(async move {
-            let mut runner = Runner::new(check.kind);
+            let mut runner = Runner::new(check.kind, check.effect);
             let tried = match timeout(check.timeout, runner.attempt()).await {
                 Ok(Ok(())) => CheckOutcome::Passed,
                 Ok(Err(failure)) if failure.is_unrunnable() => {
@@ -210,10 +225,11 @@ async fn repeat(
     mut run_now: watch::Receiver<()>,
     bridge: watch::Receiver<BridgeStatus>,
 ) {
-    let mut runner = Runner::new(check.kind.clone());
+    let mut runner = Runner::new(check.kind.clone(), check.effect);
     let mut review = Review::default();
-    let is_fatal = check.effect == CheckEffect::Fatal;
-    reasons.set_last_run(id, LastRun { is_fatal, excuse: None, passed_at: None });
+    let effect = check.effect;
+    let is_fatal = effect == CheckEffect::Fatal;
+    reasons.set_last_run(id, LastRun { effect, excuse: None, passed_at: None });
     let _suspicion = if let Runner::AcceptQueue(queues) = &runner {
         Some(queues.report_suspicion(id, inputs.clone()))
     } else {
@@ -241,8 +257,10 @@ async fn repeat(
 
         let began = clock::now();
         let period = grace.map(|grace| grace.period(bridge.borrow().is_usable()));
-        let verdict = runner.attempt_with_grace(check.timeout, period.unwrap_or_default()).await;
+        let verdict =
+            runner.attempt_with_grace(check.timeout, period.unwrap_or_default(), &reasons).await;
         let verdict = review.apply(&check, reasons.balancer().filter(|_| scheduled), verdict).await;
+        let took = clock::now().since(began);
         let excuse =
             runner.excuse(&verdict, is_fatal && last.is_some() && bridge.borrow().is_last_resort);
         let verdict = if excuse.is_some() { Ok(()) } else { verdict };
@@ -257,8 +275,8 @@ async fn repeat(
 
         let excuse = current_excuse.after_run(passed, excuse, check.fall);
         reasons.set(id, verdict.as_ref().err());
-        reasons.set_last_run(id, LastRun { is_fatal, excuse, passed_at: passed.then_some(began) });
-        if let Runner::Http(client) = &runner {
+        reasons.set_last_run(id, LastRun { effect, excuse, passed_at: passed.then_some(began) });
+        if let Runner::Http { client, .. } = &runner {
             reasons.set_certificate(id, client.certificate());
         }
 
@@ -272,15 +290,23 @@ async fn repeat(
             reported = reason;
         }
         if last.replace(passed) != Some(passed) {
-            match verdict {
+            match &verdict {
                 Ok(()) => tracing::info!(check = check.name, "the check passes"),
                 Err(error) => tracing::warn!(check = check.name, %error, "the check fails"),
             }
         }
 
+        let result = if effect == CheckEffect::Comparative {
+            let proxy = reasons.balancer().map(|balancer| balancer.proxy);
+            let outcome = comparative::outcome(&verdict, proxy, reasons.is_restarting());
+            Input::ComparativeResult { check: id, outcome, took }
+        } else {
+            Input::CheckResult { check: id, passed }
+        };
+
         // An exit is conclusive, so it counts as `fall` failed runs.
         for _ in 0..if exited { check.fall } else { 1 } {
-            if inputs.send(Input::CheckResult { check: id, passed }).await.is_err() {
+            if inputs.send(result.clone()).await.is_err() {
                 return;
             }
         }
@@ -289,7 +315,7 @@ async fn repeat(
 
 /// A check and what it keeps from run to run.
 enum Runner {
-    Http(HttpClient),
+    Http { client: HttpClient, rejected: &'static [u16] },
     Tcp(std::net::SocketAddr),
     Command(CommandCheck),
     Process(ProcessCheck),
@@ -299,9 +325,13 @@ enum Runner {
 }
 
 impl Runner {
-    fn new(kind: CheckKind) -> Self {
+    fn new(kind: CheckKind, effect: CheckEffect) -> Self {
         match kind {
-            CheckKind::Http { url } => Self::Http(HttpClient::new(url)),
+            CheckKind::Http { url } => {
+                let is_comparative = effect == CheckEffect::Comparative;
+                let rejected = if is_comparative { comparative::DELIBERATE_STATUSES } else { &[] };
+                Self::Http { client: HttpClient::new(url), rejected }
+            }
             CheckKind::Tcp { addr } => Self::Tcp(addr),
             CheckKind::Command { argv, remark } => Self::Command(CommandCheck { argv, remark }),
             CheckKind::Process { name } => Self::Process(ProcessCheck::new(name)),
@@ -326,7 +356,7 @@ impl Runner {
     /// Runs the check once. Dropping the future, as a timeout does, releases all of the run's resources.
     async fn attempt(&mut self) -> Result<(), CheckError> {
         match self {
-            Self::Http(client) => Ok(client.get().await?),
+            Self::Http { client, rejected } => Ok(client.get_status(rejected).await.map(drop)?),
             Self::Tcp(target) => {
                 tokio::net::TcpStream::connect(*target).await?;
                 Ok(())

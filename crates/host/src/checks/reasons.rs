@@ -1,9 +1,9 @@
 //! Why checks fail, and which certificates they saw. The core counts only passes and failures.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use vipward_core::{CheckId, Timestamp};
+use vipward_core::{CheckEffect, CheckId, Timestamp};
 use vipward_discovery::Balancer;
 use vipward_sys::http::CertificateValidity;
 
@@ -20,13 +20,15 @@ pub struct FailureReasons {
     certificates: Arc<Mutex<BTreeMap<u8, CertificateValidity>>>,
     runs: Arc<Mutex<BTreeMap<u8, LastRun>>>,
     balancer: Arc<Mutex<Option<Arc<Balancer>>>>,
+    /// Each check that is in its grace period holds a weak reference.
+    restarts: Arc<()>,
 }
 
 /// The result of a check's last finished run.
 #[derive(Clone, Copy, Debug)]
 pub struct LastRun {
-    /// Whether the check is fatal.
-    pub is_fatal: bool,
+    /// The effect of the check's failure.
+    pub effect: CheckEffect,
     /// Why the check counts as passing, if its runs have not shown that the service works.
     pub excuse: Option<Excuse>,
     /// When the run began, if it passed.
@@ -109,6 +111,12 @@ impl FailureReasons {
         lock(&self.runs).get(&check.0).copied()
     }
 
+    /// Whether the check has finished a run since the last reload.
+    #[must_use]
+    pub fn has_run(&self, check: CheckId) -> bool {
+        self.get(check).is_some() || self.last_run(check).is_some_and(|run| run.passed_at.is_some())
+    }
+
     pub(super) fn set_last_run(&self, check: CheckId, run: LastRun) {
         lock(&self.runs).insert(check.0, run);
     }
@@ -132,6 +140,16 @@ impl FailureReasons {
     /// Describes the load balancer to the checks, which must not wait for its files themselves.
     pub fn set_balancer(&self, balancer: Balancer) {
         *lock(&self.balancer) = Some(Arc::new(balancer));
+    }
+
+    /// Marks the service as restarting, until the result is dropped.
+    pub(super) fn begin_restart(&self) -> Weak<()> {
+        Arc::downgrade(&self.restarts)
+    }
+
+    /// Whether a process or unit is down, but still within its grace period.
+    pub(super) fn is_restarting(&self) -> bool {
+        Arc::weak_count(&self.restarts) > 0
     }
 
     /// Discards all results, because a reload may give the IDs to different checks.

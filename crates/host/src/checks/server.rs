@@ -1,24 +1,18 @@
 //! One run of a check against an LVS real server. Unlike the node's own checks, it distinguishes failures of the server
 //! from failures of this host.
 
-use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustix::io::Errno;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use vipward_config::LvsProbe;
-use vipward_sys::http::{HttpClient, HttpError};
-use vipward_sys::netlink::is_errno;
+use vipward_sys::http::HttpClient;
 
 use super::command::CommandCheck;
 use super::{CheckError, CheckOutcome};
 
-/// This host is out of descriptors, memory or ports.
-const LOCAL_ERRORS: [Errno; 6] =
-    [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::ADDRNOTAVAIL, Errno::AGAIN];
 /// Reasons are truncated to this length, because the status has one for each failed server.
 const MAX_REASON_CHARS: usize = 300;
 
@@ -77,16 +71,17 @@ impl ServerProbe {
 
 fn outcome(result: Result<(), CheckError>) -> CheckOutcome {
     let Err(error) = result else { return CheckOutcome::Passed };
-    let exhausted = |error: &io::Error| LOCAL_ERRORS.iter().any(|errno| is_errno(error, *errno));
-    let local = error.is_unrunnable()
-        || matches!(error, CheckError::Http(HttpError::Trust(_)))
-        || matches!(&error, CheckError::Io(it) | CheckError::Http(HttpError::Io(it)) if exhausted(it));
     let reason = error.to_string().chars().take(MAX_REASON_CHARS).collect();
-    if local { CheckOutcome::NotRunnable(reason) } else { CheckOutcome::Failed(reason) }
+    if error.is_local() { CheckOutcome::NotRunnable(reason) } else { CheckOutcome::Failed(reason) }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
+    use rustix::io::Errno;
+    use vipward_sys::http::HttpError;
+
     use super::*;
 
     #[test]

@@ -26,7 +26,7 @@ fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
 }
 
 async fn verdict(kind: CheckKind, limit: Duration) -> Result<(), CheckError> {
-    match timeout(limit, Runner::new(kind).attempt()).await {
+    match timeout(limit, Runner::new(kind, CheckEffect::Fatal).attempt()).await {
         Ok(verdict) => verdict,
         Err(_) => Err(CheckError::Timeout(limit)),
     }

@@ -114,7 +114,9 @@ pub async fn is_any_local(addresses: &[SocketAddr]) -> bool {
     false
 }
 
-fn classify(error: &HttpError) -> Outcome {
+/// The outcome of a request that has failed with `error`.
+#[must_use]
+pub fn classify(error: &HttpError) -> Outcome {
     /// Errors that are caused by this host's routes, firewall or resources.
     const LOCAL: [Errno; 9] = [
         Errno::NETUNREACH,

@@ -134,17 +134,27 @@ impl HttpClient {
     ///
     /// [`HttpError`] if the request fails, or the response is not the expected one.
     pub async fn get(&self) -> Result<(), HttpError> {
+        self.get_status(&[]).await.map(drop)
+    }
+
+    /// Like [`Self::get`], but returns the accepted status. A status in `rejected` fails even if the target accepts it.
+    ///
+    /// # Errors
+    ///
+    /// [`HttpError`] if the request fails, or the response is not the expected one.
+    pub async fn get_status(&self, rejected: &[u16]) -> Result<u16, HttpError> {
         let HttpOptions { status: accepted, body: expected, .. } = &*self.target.options;
         self.exchange(None, |response| async move {
             let status = response.status().as_u16();
             let by_default = accepted.is_empty() && (200..400).contains(&status);
-            if !by_default && !accepted.contains(&status) {
+            if rejected.contains(&status) || !by_default && !accepted.contains(&status) {
                 return Err(HttpError::Status(status));
             }
-            match expected {
-                Some(text) => search(response.into_body(), text.as_bytes()).await,
-                None => Ok(()),
+
+            if let Some(text) = expected {
+                search(response.into_body(), text.as_bytes()).await?;
             }
+            Ok(status)
         })
         .await
     }

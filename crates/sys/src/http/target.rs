@@ -105,7 +105,9 @@ impl HttpTarget {
         self.authority.port_u16().unwrap_or(if self.tls { 443 } else { 80 })
     }
 
-    pub(super) fn host_header(&self) -> &Authority {
+    /// The value of the Host header.
+    #[must_use]
+    pub fn host_header(&self) -> &Authority {
         self.options.host.as_ref().unwrap_or(&self.authority)
     }
 

@@ -1,5 +1,7 @@
 //! The files in `config/` have the settings that `init` writes.
 
+use vipward_core::CheckEffect;
+
 use super::*;
 use crate::cli::fit::CheckTable;
 
@@ -19,6 +21,9 @@ fn generated(options: &str) -> Config {
     *assumed = process;
     plan.service.summary = Some("discovered".to_owned());
 
+    for (group, probe) in &plan.service.probes {
+        plan.service.checks.extend(probe.check(group, plan.local_service()));
+    }
     validated(&plan)
 }
 
@@ -48,6 +53,9 @@ fn every_example_has_the_generated_checks_bridge_and_compared_files() {
         for group in &example.groups {
             assert_eq!(group.seamless, generated.groups[0].seamless, "{name}");
         }
+        let has_comparative =
+            example.checks.iter().any(|check| check.effect == CheckEffect::Comparative);
+        assert_eq!(has_comparative, !options.contains("--port 5432"), "{name}");
         for mut check in generated.checks {
             check.groups.clone_from(&example.checks[0].groups);
             assert!(example.checks.contains(&check), "{name} lacks {check:?}");

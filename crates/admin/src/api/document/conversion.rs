@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_core::{
-    AddressStatus, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover, GroupStatus,
-    LinkId, NodeId, OnIsolation, PeerStatus, Priority, StandbyReadiness, Standing, Status,
-    Timestamp, Verdict,
+    AddressStatus, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover, Finding,
+    GroupStatus, LinkId, NodeId, OnIsolation, Outage, PeerStatus, Priority, StandbyReadiness,
+    Standing, Status, Timestamp, Verdict,
 };
 
 use super::{
@@ -102,6 +102,7 @@ impl StatusDocument {
                     reason: (around.check_reason)(id),
                     runs: (around.check_runs)(id),
                     fatal: false,
+                    comparative: false,
                     passed_ms_ago: None,
                     certificate_expires: None,
                 })
@@ -212,12 +213,14 @@ impl StatusContext<'_> {
             obstacle: able.obstacle.as_ref().map(|it| it.as_str().to_owned()),
             why: text(&able.why),
             remedy: text(&able.remedy),
+            defect: text(&able.defect),
         };
 
         VerdictDocument {
             group: self.names.group(verdict.group).to_owned(),
             level: verdict.finding.level().as_str().to_owned(),
             served_by: verdict.finding.served_by().map(|node| self.name(node)),
+            only_probe_fails: matches!(verdict.finding, Finding::Down(Outage::ProbeFails { .. })),
             sentence: verdict.sentence.to_string(),
             why: all(&verdict.why),
             remedy: all(&verdict.remedy),

@@ -1,0 +1,86 @@
+//! Derives a group's comparative check from its probe: the same request, sent to the local load balancer.
+
+use std::net::SocketAddr;
+
+use vipward_config::VipProbe;
+use vipward_manifest::toml_string;
+
+use super::{CheckTable, Probe, Subject};
+use crate::site::client_address;
+
+const TOO_MANY_REQUESTS: u16 = 429;
+
+impl Probe {
+    /// The comparative check that sends this request to `address`, without a test.
+    pub(in crate::cli) fn check(&self, group: &str, address: SocketAddr) -> Option<CheckTable> {
+        let mut keys = vec![format!("timeout = \"{:?}\"", self.timeout)];
+        if self.timeout > VipProbe::DEFAULT_TIMEOUT {
+            keys.push(format!("interval = \"{:?}\"", self.timeout));
+        }
+        keys.push(format!("groups = [{}]", toml_string(group)));
+        keys.push(
+            "# A failure counts only while a different load balancer passes.\ncomparative = true"
+                .to_owned(),
+        );
+
+        let request = self.request.sent_to(address)?;
+        Some(CheckTable::http(format!("{group}-site"), &request, &keys.join("\n")))
+    }
+}
+
+impl Subject<'_> {
+    /// Returns `None`, with a warning, unless the check passes and is harmless.
+    pub(in crate::cli) fn comparative_check(
+        &mut self,
+        group: &str,
+        probe: &Probe,
+    ) -> Option<CheckTable> {
+        match self.tested_address(probe) {
+            Ok(address) => probe.check(group, address),
+            Err(reason) => {
+                self.warn(&omitted_check_warning(&reason));
+                None
+            }
+        }
+    }
+
+    /// The loopback address at which the probe's request gets the same response as a client's.
+    fn tested_address(
+        &self,
+        Probe { request, timeout, listener, .. }: &Probe,
+    ) -> Result<SocketAddr, String> {
+        let listener = listener.as_ref().ok_or("the probe was not tested")?;
+        let (address, external) = listener
+            .loopback_address()
+            .zip(client_address(listener, &self.local))
+            .ok_or_else(|| format!("the listener {} has no loopback address", listener.address))?;
+
+        if request.is_malformed {
+            return Err("no ordinary request succeeded".to_owned());
+        }
+        if listener.frontend.counts_requests || listener.frontend.counts_connections {
+            return Err(
+                "one request per second might exceed the load balancer's rate limits".to_owned()
+            );
+        }
+
+        let status_at = |address| {
+            let status = request.send_within(*timeout, address, None);
+            status.map_err(|failure| format!("the probe's request fails on {address} ({failure})"))
+        };
+        match (status_at(external)?, status_at(address)?) {
+            (_, TOO_MANY_REQUESTS) => Err("the probe's request exceeds a rate limit".to_owned()),
+            (expected, status) if status != expected => Err(format!(
+                "the probe's request gets status {status} on {address}, but {expected} on {external}"
+            )),
+            _ => Ok(address),
+        }
+    }
+}
+
+pub(in crate::cli) fn omitted_check_warning(reason: &str) -> String {
+    format!(
+        "the comparative check was omitted, because {reason}. Without it, a master that returns only errors keeps the \
+         VIP (docs/checks-and-hooks.md#fail-over-on-errors)"
+    )
+}

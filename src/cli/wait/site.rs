@@ -1,0 +1,33 @@
+//! The condition that this node's load balancer serves the probe's request. A standby has no clients that would notice.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vipward_admin::api::{CheckFinding, Client, FindingSeverity};
+
+use super::conditions::{ALLOW_ERRORS_HINT, Condition, Unmet};
+
+/// Allows for two requests with the longest `probe.timeout`, even if `--timeout` expires first.
+const TIME_LIMIT: Duration = Duration::from_secs(30);
+
+/// Returns the failed requests, and a note on each request that could not be made.
+pub(super) async fn test(client: &Client) -> (Vec<Unmet>, Vec<String>) {
+    let (mut failures, mut notes) = (Vec::new(), Vec::new());
+    match timeout(TIME_LIMIT, client.local_probes()).await {
+        Ok(Ok(Some(findings))) => {
+            for CheckFinding { severity, message } in findings {
+                if severity == FindingSeverity::Error {
+                    failures.push(format!("{message}; {ALLOW_ERRORS_HINT}"));
+                } else if severity == FindingSeverity::Warning {
+                    notes.push(message);
+                }
+            }
+        }
+        Ok(Ok(None)) => notes.push("the daemon is too old to test the probe locally".to_owned()),
+        Ok(Err(error)) => failures.push(error.to_string()),
+        Err(_) => failures.push("the local probe did not finish in time".to_owned()),
+    }
+
+    let unmet = failures.into_iter().map(|message| Unmet { condition: Condition::Site, message });
+    (unmet.collect(), notes)
+}

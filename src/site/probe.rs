@@ -1,0 +1,148 @@
+//! Sends a probe's request to this node's own load balancer, which the probe of the VIP never tests.
+
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
+
+use futures_util::future::join_all;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use vipward_admin::api::{CheckFinding, FindingSeverity};
+use vipward_config::{Config, Group, VipProbe};
+use vipward_core::NodeId;
+use vipward_discovery::{Balancer, Discovery};
+use vipward_host::probe::{Outcome, classify};
+use vipward_manifest::printable;
+use vipward_sys::http::HttpClient;
+
+use super::{client_address, destinations, local_addresses, monitored};
+
+const CLIENT_ERRORS: Range<u16> = 400..500;
+
+/// Why a request did not pass.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("not tested, because {0}")]
+    Untested(String),
+    #[error("fails on {0}: {1}")]
+    Failed(SocketAddr, String),
+}
+
+/// A response that the probe accepts.
+pub(crate) struct Response {
+    pub(crate) address: SocketAddr,
+    status: u16,
+}
+
+/// Tests the probes of this node's groups for `vipward wait`. A request that cannot be made is only a warning.
+pub(crate) async fn findings(config: &Config, me: NodeId) -> Vec<CheckFinding> {
+    let groups = config.groups.iter().filter(|group| group.includes(me));
+    let probes: Vec<_> = groups.filter_map(|group| Some((group, group.probe.as_ref()?))).collect();
+    if probes.is_empty() {
+        return Vec::new();
+    }
+
+    // The change under test may have replaced the listeners.
+    let found = spawn_blocking(Discovery::run).await.unwrap_or_default();
+    let balancer = monitored(config, me, &found);
+
+    let mut tests = Vec::new();
+    for (group, probe) in probes {
+        tests.push(async move {
+            let result = async {
+                let balancer = balancer
+                    .ok_or_else(|| Failure::Untested("no nginx or HAProxy was found".to_owned()))?;
+                compare_with_vip(probe, send(config, me, group, probe, balancer).await?).await
+            };
+
+            let (severity, text) = match result.await {
+                Ok(address) => (FindingSeverity::Ok, format!("passes on {address}")),
+                Err(failure @ Failure::Untested(_)) => {
+                    (FindingSeverity::Warning, failure.to_string())
+                }
+                Err(failure @ Failure::Failed(..)) => (FindingSeverity::Error, failure.to_string()),
+            };
+            CheckFinding {
+                severity,
+                message: format!("local probe of group {}: {text}", group.name),
+            }
+        });
+    }
+    join_all(tests).await
+}
+
+/// Sends the request of the group's `probe` to `balancer`.
+pub(crate) async fn send(
+    config: &Config,
+    me: NodeId,
+    group: &Group,
+    probe: &VipProbe,
+    balancer: &Balancer,
+) -> Result<Response, Failure> {
+    let address = local_address(balancer, &destinations(config, group, me), probe.target.port())
+        .await
+        .map_err(Failure::Untested)?;
+    let target = probe
+        .target
+        .sent_to(address)
+        .ok_or_else(|| Failure::Untested(format!("a URL cannot contain {address}")))?;
+
+    match timeout(probe.timeout, HttpClient::new(target).get_status(&[])).await {
+        Ok(Ok(status)) => Ok(Response { address, status }),
+        Ok(Err(error)) if matches!(classify(&error), Outcome::NotSent(_)) => {
+            Err(Failure::Untested(printable(&format!("the request cannot be sent: {error}"))))
+        }
+        Ok(Err(error)) => Err(Failure::Failed(address, printable(&error.to_string()))),
+        Err(_) => Err(Failure::Failed(address, format!("no response within {:?}", probe.timeout))),
+    }
+}
+
+/// A probe may accept 4xx, but a page that only the VIP still serves was probably lost by mistake.
+async fn compare_with_vip(
+    probe: &VipProbe,
+    Response { address, status }: Response,
+) -> Result<SocketAddr, Failure> {
+    let client = HttpClient::new(probe.target.clone());
+    if CLIENT_ERRORS.contains(&status)
+        && let Ok(Ok(expected)) = timeout(probe.timeout, client.get_status(&[])).await
+        && !CLIENT_ERRORS.contains(&expected)
+    {
+        return Err(Failure::Failed(
+            address,
+            format!("status {status}, but the VIP responds with {expected}"),
+        ));
+    }
+    Ok(address)
+}
+
+/// Where this host can reach the listener that serves `port` of the `destinations`.
+async fn local_address(
+    balancer: &Balancer,
+    destinations: &[IpAddr],
+    port: u16,
+) -> Result<SocketAddr, String> {
+    if balancer.listeners.is_empty() && !balancer.unknown.is_empty() {
+        return Err("the listeners are unknown; discovering them may require root".to_owned());
+    }
+
+    let mut listeners: Vec<_> = balancer
+        .listeners
+        .iter()
+        .filter(|listener| listener.is_tcp() && listener.address.port() == port)
+        .filter(|listener| destinations.iter().any(|ip| listener.accepts(*ip)))
+        .collect();
+    if listeners.is_empty() && balancer.unknown.is_empty() {
+        return Err(format!(
+            "{} does not listen on port {port} of the VIP; correct its listener, or `probe.http`",
+            printable(&balancer.name)
+        ));
+    }
+
+    // A listener on the VIP itself takes precedence, so a wildcard may serve a different site.
+    if listeners.iter().any(|listener| destinations.contains(&listener.address.ip())) {
+        listeners.retain(|listener| destinations.contains(&listener.address.ip()));
+    }
+
+    let local = local_addresses().await;
+    let address = listeners.iter().find_map(|listener| client_address(listener, &local));
+    address.ok_or_else(|| format!("no known listener on port {port} is reachable without the VIP"))
+}
