@@ -15,7 +15,10 @@ from .waiting import eventually, require
 DEBIAN_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vipward/bookworm"
 INSTALLED = "systemd,systemd-sysv,dbus,python3,iproute2,procps,ca-certificates"
 # The packages in the image's apt cache, which a machine can install without a network.
-CACHED = "nginx-light haproxy logrotate rpm sudo nftables netbase ethtool ipvsadm kmod ufw firewalld git acl"
+CACHED = (
+    "nginx-light haproxy logrotate rpm sudo nftables netbase ethtool ipvsadm kmod ufw firewalld git acl"
+    " needrestart certbot pebble"
+)
 ENVIRONMENT = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "TERM": "dumb",

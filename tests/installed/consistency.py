@@ -104,6 +104,8 @@ def run_case(case: Case, cluster: Cluster) -> None:
         )
     cluster.reboot(standby)
     require_standing(cluster, standby, quarantined=case.quarantined_after_reboot, after="the reboot")
+    if case.drifts:
+        require(not cluster.status(standby)["reference"]["consistent"], "the difference was not detected")
     require(cluster.server() == master, "the VIP moved before the master died")
     cluster.cut_power(master)
     if case.quarantined_after_reboot:

@@ -16,10 +16,12 @@ class Case:
     is_away: bool = False
     quarantined_after_restart: bool = False
     quarantined_after_reboot: bool = False
+    # Whether the standby still differs after its reboot, although it is not quarantined.
+    drifts: bool = False
 
 
 def missed(name: str, balancer: str, *, is_away: bool, both: str = "", master: str = "", standby: str = "") -> Case:
-    """A real difference. If it arises in service it is drift, which only a reboot turns into a quarantine."""
+    """A difference that makes the standby outdated. If it arises in service, it is drift until the next reboot."""
     return Case(
         name, balancer, both, master, standby, is_away, quarantined_after_restart=is_away, quarantined_after_reboot=True
     )
@@ -91,11 +93,18 @@ REAL = [
         master=f"echo 'server {{ listen 81; }}' >sites-enabled/new; {RELOAD_NGINX}",
         is_away=False,
     ),
-    missed(
+    # The standby has missed nothing, and returns with the files that it had in service.
+    Case(
         "a backup is left where nginx loads it",
         "nginx",
         standby=f"echo 'server {{ listen 81; }}' >sites-enabled/default~; {RELOAD_NGINX}",
-        is_away=False,
+        drifts=True,
+    ),
+    missed(
+        "the standby is edited while its daemon is stopped",
+        "nginx",
+        standby=f"{EDIT_NGINX}; {RELOAD_NGINX}",
+        is_away=True,
     ),
     missed(
         "a root-only file has a different size",

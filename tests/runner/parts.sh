@@ -323,6 +323,7 @@ part_chaos-differential() { chaos --differential; }
 part_habits() {
     prepared package/test || return 0
     count tests/installed/consistency.py
+    count tests/installed/upkeep.py
     build_program
     count tests/discovery.py "$VIPWARD"
 }

@@ -15,20 +15,21 @@ UNNEEDED_UNITS = (
 CACHE = DEBIAN_ROOT.with_name("catalogue")
 
 
-def prepare_packages() -> None:
-    """Creates the layer with Debian's packages, unless it is cached."""
+def prepare_packages(cache: Path = CACHE, packages: str = PACKAGES) -> Path:
+    """Returns a layer with Debian's packages, which it creates unless it is cached."""
     prepare_debian()
-    complete = CACHE / "complete"
-    if complete.exists() and complete.read_text() == PACKAGES:
-        return
+    complete = cache / "complete"
+    if complete.exists() and complete.read_text() == packages:
+        return cache / "upper"
 
-    shutil.rmtree(CACHE, ignore_errors=True)
-    layer = Container(CACHE.parent, CACHE.name)
+    shutil.rmtree(cache, ignore_errors=True)
+    layer = Container(cache.parent, cache.name)
     try:
-        layer.install(*PACKAGES.split())
+        layer.install(*packages.split())
     finally:
         layer.remove()
-    complete.write_text(PACKAGES)
+    complete.write_text(packages)
+    return cache / "upper"
 
 
 def build(directory: Path, program: Path) -> Path:
