@@ -209,10 +209,10 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
 #[test]
 fn the_status_document_has_the_documented_format() {
     let digest = format!("sha256:{}", "ab".repeat(32));
-    let verdict = json!({"group":"web","level":"at-risk","served_by":"lb-a","sentence":"no standby can take over",
+    let verdict = json!({"group":"web","level":"at-risk","served_by":"lb-a","only_probe_fails":false,"sentence":"no standby can take over",
         "why":["lb-b is in maintenance"],"do":["vipward maintenance off --node lb-b"],
         "safe":"do not stop lb-a",
-        "able":[{"node":"lb-b","able":false,"obstacle":"maintenance","why":"is in maintenance","do":null}]});
+        "able":[{"node":"lb-b","able":false,"obstacle":"maintenance","why":"is in maintenance","do":null,"defect":null}]});
     let lvs = json!({"connections":180,"synced":true,"remark":null,
         "followed":{"known":180,"of":200,"master":"lb-b"},
         "services":[{"name":"tcp 10.0.0.50:80","scheduler":"mh","connections_per_second":7,
@@ -245,7 +245,7 @@ fn the_status_document_has_the_documented_format() {
                 "failing":null,"weakened":false,"preflight_ok":null,"preflight_reason":null,"alarms":[],"one_way":null,"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],
-        "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","fatal":false,"passed_ms_ago":null,"runs":true,"certificate_expires":null}],"failing":null,
+        "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","fatal":false,"comparative":false,"passed_ms_ago":null,"runs":true,"certificate_expires":null}],"failing":null,
         "preflight":{"ok":false,"checked_ms_ago":20411,"problems":["no credentials"],"unproven":[],"warnings":[]},
         "alarms":[{"name":"preflight","since":"2026-01-01T00:59:58.500Z","message":"no credentials",
             "severity":"ticket","explained":false,"group":null}],
