@@ -46,6 +46,24 @@ fn a_standby_and_a_witness_get_the_masters_settings_and_keep_their_own_keys() {
 }
 
 #[test]
+fn warns_before_it_overwrites_a_change_that_only_this_node_has() {
+    let mut cluster = Cluster::settled();
+    cluster.plan.config = cluster.plan.config.replace("lb-b = 100", "lb-b = 90");
+    cluster.plan.file(1);
+    cluster.ask(1, &["reload"]).exits(0);
+    cluster.wait_status(0, "knows which side changed", |status| {
+        status["peers"][0]["changed"] == "node"
+    });
+
+    let warnings = |node, from| {
+        sync(&cluster, node, &["--dry-run", "--json", "--from", from]).exits(0).json()["warnings"]
+            .to_string()
+    };
+    assert!(warnings(1, "lb-a").contains("overwrites a change that lb-b has and lb-a lacks"));
+    assert!(!warnings(0, "lb-b").contains("overwrites"));
+}
+
+#[test]
 fn a_setting_that_requires_a_restart_is_refused_with_its_procedure() {
     let mut cluster = Cluster::settled();
     cluster.kill(1);

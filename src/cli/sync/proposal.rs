@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use vipward_admin::api::{Client, ReloadDocument, StatusDocument, SyncManifests, SyncRequest};
 use vipward_config::Repair;
+use vipward_core::ChangedSide;
 use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings};
 use vipward_manifest::pull::{Plan, Preview, PullContext};
 use vipward_manifest::{EntryName, ExternalInputs, Hash, Manifest, Scanner};
@@ -82,6 +83,9 @@ impl Proposal {
                 .warnings
                 .push(format!("`repair = \"pull\"` requires a drop-in: {PULL_DROP_IN_ADVICE}"));
         }
+        if !report.changes.is_empty() {
+            report.warnings.extend(overwrite_warning(&status, &from));
+        }
         if !report.commands.is_empty() && status.groups.iter().any(|group| group.role == "master") {
             report.warnings.push("this node is a master, so the changes affect clients".to_owned());
         }
@@ -116,6 +120,29 @@ impl Proposal {
             unloaded.map(|name| format!("{} is not loaded on {}", name.describe(), self.node)),
         );
         Ok(remaining)
+    }
+}
+
+/// Warns unless the history shows that this node has no change of its own. A witness keeps no history.
+fn overwrite_warning(status: &StatusDocument, from: &str) -> Option<String> {
+    status.groups.iter().find_map(|group| group.priority)?;
+
+    // Each side is relative to the master, so the peer's entry applies if this node is in sync with the master.
+    let own = status.reference.as_ref()?;
+    let (changed, only_source) = match own.consistent {
+        Some(true) => {
+            (&status.peers.iter().find(|peer| peer.name == from)?.changed, ChangedSide::Node)
+        }
+        Some(false) | None => (&own.changed, ChangedSide::Master),
+    };
+
+    let node = &status.node;
+    match changed.as_deref().and_then(ChangedSide::parse) {
+        Some(side) if side == only_source => None,
+        Some(_) => Some(format!(
+            "this overwrites a change that {node} has and {from} lacks; to keep it, make the same change on {from} instead"
+        )),
+        None => Some(format!("it is unknown whether {node} or {from} has the newer configuration")),
     }
 }
 

@@ -146,8 +146,8 @@ pub(crate) fn config_unapplied(unapplied: &str) -> String {
 
 pub(crate) fn repaired(name: &str, files: u32) -> String {
     format!(
-        "this node fetched and loaded the configuration of {name} ({files} changed); the previous \
-         files are in pull/previous in the state directory"
+        "this node fetched and loaded the configuration of {name} ({files} changed); any replaced \
+         files are in pull/backups in the state directory"
     )
 }
 
