@@ -25,6 +25,26 @@ def full(lab):
     return f"{account}; {lost} lines lost and counted"
 
 
+@scenario(19, "state directory full: the daemon restarts and reloads, and failover works")
+def restart_while_full(lab):
+    # Given a standby whose disk is full,
+    master, standby = start_with_disks(lab)
+    standby.tell("disk", what="full")
+    filler = fill(standby.state)
+    # when its daemon restarts, then it is ready and accepts a reload,
+    standby.stop()
+    standby.start()
+    wait_until(f"{standby} is ready", lambda: standby.command("wait", "--timeout", "1s").returncode == 0)
+    demand(standby.command("reload").returncode == 0, "the reload was refused")
+    # and replaces a dead master.
+    lab.expect(converges=False)  # As above.
+    account = fails_over_without_a_disk(lab, master, standby)
+    filler.unlink()
+    standby.tell("disk", on=False)
+    wait_until("the journal is written again", lambda: standby.journal("alarm-cleared", name="state-not-writable"))
+    return account
+
+
 @scenario(19, "state directory read-only: failover works, lost lines are counted", metadata=True)
 def read_only(lab):
     # Given balancers with disks of their own,
