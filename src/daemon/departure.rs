@@ -97,7 +97,7 @@ impl Departure {
         } else if group.preemption.as_ref().is_some_and(|it| it.by.contains(&self.node)) {
             Some(format!("{name} can fail back to {node} unless that node is in maintenance mode"))
         } else if has_moved && is_failing {
-            Some(format!("a fatal check is failing on {}", names.node(master)))
+            Some(format!("a check is failing on {}", names.node(master)))
         } else if has_moved && group.is_master_weakened {
             Some(format!(
                 "a weighted check is not passing on {}, which may be unable to serve; see `sudo vipward status` there",

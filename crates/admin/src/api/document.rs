@@ -314,7 +314,7 @@ pub struct PeerDocument {
     /// `master` or `both`. Null if that is unknown.
     #[serde(default)]
     pub changed: Option<String>,
-    /// The peer's failing fatal checks, with their reasons.
+    /// The peer's failing fatal checks, with their reasons, or else a comparative check that is not passing there.
     #[serde(default)]
     pub failing: Option<String>,
     /// Whether a weighted check of the peer is failing or has not passed yet.

@@ -37,7 +37,8 @@ impl Group {
             may_receive: is_master || !self.ownership.have_all_left(shared),
             is_willing: shared.standing.is_eligible(),
             is_failing,
-            is_partly_hung: suspicion == Some(Suspicion::SomeWorkers),
+            is_partly_hung: suspicion == Some(Suspicion::SomeWorkers)
+                && !self.sheds_clients(shared),
             successors,
             substitutes,
             serving_peer,

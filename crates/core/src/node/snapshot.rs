@@ -1,6 +1,7 @@
 //! Builds a node's status snapshot on request.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::peer::Peer;
@@ -11,6 +12,7 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::WriteBudget;
 use crate::protocol::config::{GroupConfig, OnIsolation};
 use crate::protocol::event::OwnershipName;
+use crate::protocol::message::GroupBeat;
 use crate::protocol::status::{
     AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Preemption, Status,
 };
@@ -222,7 +224,7 @@ fn peer_status(shared: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> Pe
         consistent: shared.is_consistent(node),
         changed: shared.changed_side(node),
         drift_since: peer.drift_since,
-        failing: beat.and_then(|beat| beat.groups.iter().find_map(|group| group.failing.clone())),
+        failing: beat.and_then(|beat| beat.groups.iter().find_map(failing_check)),
         // A peer with different settings may have a different configured priority.
         is_weakened: beat.is_some_and(|beat| {
             beat.groups.iter().any(|it| {
@@ -244,4 +246,11 @@ fn peer_status(shared: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> Pe
             })
             .collect(),
     }
+}
+
+/// A peer's failing fatal check, or else a comparative check that is not passing there.
+fn failing_check(group: &GroupBeat) -> Option<Arc<str>> {
+    let comparative = group.comparison.checks.iter().find(|check| !check.is_passing);
+    let described = group.failing.as_ref().or(group.comparison.failure.as_ref());
+    described.or(comparative.map(|check| &check.name)).cloned()
 }

@@ -210,7 +210,7 @@ pub struct PeerStatus {
     pub changed: Option<ChangedSide>,
     /// When this node saw the peer's configuration begin to differ from the reference configuration.
     pub drift_since: Option<Timestamp>,
-    /// The peer's failing fatal checks, with reasons; `None` if there are none or the peer is unreachable.
+    /// The peer's failing fatal or comparative checks; `None` if there are none or the peer is unreachable.
     pub failing: Option<Arc<str>>,
     /// Whether a weighted check of the reachable peer is failing or has not passed yet.
     pub is_weakened: bool,

@@ -258,6 +258,7 @@ impl State {
 
         self.record_service();
         self.record_base();
+        self.record_missed_changes();
         let is_served = master.is_some_and(|it| self.machines[it.index()].can_serve());
         self.require(
             is_served || !self.machines.iter().any(Machine::can_serve),
@@ -270,6 +271,7 @@ impl State {
         if let Some(master) = self.net.masters().pop() {
             self.record_master(master);
             self.record_service();
+            self.record_missed_changes();
         }
     }
 
@@ -284,7 +286,9 @@ impl State {
         if is_same {
             self.machines.iter_mut().for_each(|machine| machine.has_changed = false);
         }
+    }
 
+    fn record_missed_changes(&mut self) {
         for node in [A, B] {
             if !self.machines[node.index()].is_down {
                 self.machines[node.index()].is_behind_release = self.has_missed_change(node);

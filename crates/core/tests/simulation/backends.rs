@@ -35,6 +35,12 @@ impl World {
             config.groups.iter_mut().for_each(|group| group.preempt = false);
             self.boot(node);
         }
+
+        // A VIP that begins on a foreign machine requires `vipward bootstrap`.
+        while self.master_of(0).is_none() && self.now < 100 * self.plan.longest_lease {
+            self.run_operator();
+            self.run_for(self.plan.heartbeat);
+        }
         self.await_service();
 
         self.period = Period::Backends;
