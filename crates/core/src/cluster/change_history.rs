@@ -18,6 +18,13 @@ impl Shared {
             self.record_base(peer);
         }
 
+        // A patch that was installed in service must survive the reboot that follows it.
+        let has_own_change =
+            || self.changed_side(self.config.me).is_some_and(|side| side != ChangedSide::Master);
+        if self.is_absence_planned() && has_own_change() {
+            self.consistency.history.has_protected_change = true;
+        }
+
         if let Some(has_missed_change) = self.has_missed_change_of_master() {
             let consistency = &mut self.consistency;
             consistency.history.current_under =
@@ -35,7 +42,7 @@ impl Shared {
         // After a restart, the first scan may end later than the maintenance.
         let is_in_maintenance = self.standing == Standing::Maintenance
             || history.absence == Some(PlannedAbsence::Maintenance);
-        history.has_maintenance_edit |=
+        history.has_protected_change |=
             is_in_maintenance && history.own.is_some_and(|own| own.contents != contents);
 
         // The boot ID keeps a node that has lost a write, or its whole state, from repeating a revision.
@@ -59,7 +66,7 @@ impl Shared {
 
         let consistency = &mut self.consistency;
         if [Some(peer), Some(self.config.me)].contains(&consistency.first_master) {
-            consistency.history.has_maintenance_edit = false;
+            consistency.history.has_protected_change = false;
         }
 
         let bases = &mut consistency.history.bases;
@@ -122,10 +129,10 @@ impl Shared {
         }
     }
 
-    /// Whether copying the master's files could overwrite a change that was made in maintenance mode.
+    /// Whether copying the master's files could overwrite a change that this node had during a planned absence.
     #[fault(PullOverwritesMaintenance = false)]
-    pub(crate) fn has_unshared_maintenance_edit(&self) -> bool {
-        self.consistency.history.has_maintenance_edit
+    pub(crate) fn would_repair_lose_change(&self) -> bool {
+        self.consistency.history.has_protected_change
             && self.changed_side(self.config.me) != Some(ChangedSide::Master)
     }
 }

@@ -124,7 +124,7 @@ impl Node {
         let Some((from, digest)) = self.pullable() else { return };
 
         self.shared.consistency.pull.running = Some((from, now));
-        if self.shared.has_unshared_maintenance_edit() {
+        if self.shared.would_repair_lose_change() {
             let what = text::alarms::REPAIR_WOULD_OVERWRITE.into();
             self.on_pull_finished(now, PullOutcome::Failed { what }, out);
         } else {

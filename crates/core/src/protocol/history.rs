@@ -53,8 +53,8 @@ pub struct ChangeHistory {
     pub current_under: Option<Reference>,
     /// `None` in service, in quarantine and after a failure.
     pub absence: Option<PlannedAbsence>,
-    /// Whether the files have changed in maintenance mode since this node and the master last had the same files.
-    pub has_maintenance_edit: bool,
+    /// Whether this node has had a change of its own during a planned absence, since it last had the master's files.
+    pub has_protected_change: bool,
 }
 
 /// Which of a load balancer and the master has changed its configuration since their [`Base`].

@@ -178,6 +178,21 @@ fn repair_fails_instead_of_overwriting_a_change_made_in_maintenance() {
 }
 
 #[test]
+fn repair_overwrites_a_change_made_in_service_only_after_a_failure() {
+    for is_clean in [false, true] {
+        let mut net = cluster(pulling);
+        deploy(&mut net, B, 1);
+        deploy(&mut net, A, 2);
+        if is_clean {
+            shut_down(&mut net, B);
+        }
+
+        boot_with(&mut net, B, 1);
+        assert_eq!((net.standing(B), has_pulled(&net)), (Standing::Quarantined, !is_clean));
+    }
+}
+
+#[test]
 fn unnecessary_admission_succeeds_and_its_end_quarantines_no_node() {
     let mut net = cluster(config);
     set_maintenance(&mut net, B, true);

@@ -17,7 +17,7 @@ pub(super) struct HistoryState {
     bases: BTreeMap<String, BaseState>,
     current_under: Option<ReferenceState>,
     absence: Option<AbsenceState>,
-    has_maintenance_edit: bool,
+    has_protected_change: bool,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -56,7 +56,7 @@ impl HistoryState {
             bases: bases.collect(),
             current_under: history.current_under.map(ReferenceState::encode),
             absence,
-            has_maintenance_edit: history.has_maintenance_edit,
+            has_protected_change: history.has_protected_change,
         })
     }
 
@@ -82,7 +82,7 @@ impl HistoryState {
             bases: bases.collect(),
             current_under: self.current_under.as_ref().and_then(ReferenceState::decode),
             absence,
-            has_maintenance_edit: self.has_maintenance_edit,
+            has_protected_change: self.has_protected_change,
         })
     }
 }

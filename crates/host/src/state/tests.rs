@@ -414,7 +414,7 @@ async fn change_history_survives_a_restart_but_not_a_copy_to_a_different_node() 
             bases: vec![Base { peer: vipward_core::NodeId(1), revision: Revision(7), contents }],
             current_under: whole().reference,
             absence,
-            has_maintenance_edit: true,
+            has_protected_change: true,
         };
 
         let _ =

@@ -14,8 +14,8 @@ pub(crate) const MOVES_EXHAUSTED: &str = "the group has reached moves_per_hour: 
     unreachable master is delayed; find the cause with `sudo vipward events --all`";
 pub(crate) const STATE_NOT_WRITABLE: &str = "cannot write to the state directory; free disk space or fix its permissions, and avoid \
     restarting this node until then";
-pub(crate) const REPAIR_WOULD_OVERWRITE: &str = "it would overwrite a change that was made in maintenance mode, \
-    which only `sudo vipward sync` may do";
+pub(crate) const REPAIR_WOULD_OVERWRITE: &str =
+    "it would overwrite a change that only this node has, which requires `sudo vipward sync`";
 pub(crate) const REPAIR_TIMED_OUT: &str = "it timed out after ten minutes";
 pub(crate) const REPAIR_INEFFECTIVE: &str =
     "the configuration still differs after applying the fetched files";
