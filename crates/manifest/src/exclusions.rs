@@ -11,8 +11,8 @@ const LEFTOVERS: &str = "*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmn
 const EDITOR_FILES: &str = ".{*.sw?,#*}";
 /// The usual names of keys, certificates and the files that are renewed with them.
 const CERTIFICATES: &str = "*.{key,pem,crt,cer,csr,der,ocsp,p12,pfx}";
-/// The names of dynamic modules and libraries.
-const LIBRARIES: &str = "*.{so,so.[0-9]*}";
+/// The names of dynamic modules and libraries. Without an underscore, the name may be that of a site in the domain `.so`.
+const LIBRARIES: &str = "{*_*.so,*.so.[0-9]*}";
 /// Version control data differs between two checkouts of one commit. In a submodule, `.git` is a file.
 const VERSION_CONTROL: [&str; 2] = ["!**/.{git,hg,svn,bzr}/**", "!**/.git"];
 

@@ -112,7 +112,7 @@ module "vipward" {
       "!/etc/nginx/{ssl,certs}/**",
       "!/etc/nginx/**/*.{key,pem,crt,cer,csr,der,ocsp,p12,pfx}",
       # Program binaries, which differ while the nodes are being patched.
-      "!/etc/nginx/**/*.{so,so.[0-9]*}",
+      "!/etc/nginx/**/{*_*.so,*.so.[0-9]*}",
       # Editor, backup and package leftovers, except in directories that are included whole.
       "!/etc/nginx/**/.{*.sw?,#*}",
       "!/etc/nginx/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",

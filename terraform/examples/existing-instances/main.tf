@@ -83,7 +83,7 @@ module "vipward" {
       "!/etc/haproxy/{ssl,certs}/**",
       "!/etc/haproxy/**/*.{key,pem,crt,cer,csr,der,ocsp,p12,pfx}",
       # Program binaries, which differ while the nodes are being patched.
-      "!/etc/haproxy/**/*.{so,so.[0-9]*}",
+      "!/etc/haproxy/**/{*_*.so,*.so.[0-9]*}",
       # Editor, backup and package leftovers, except in directories that are included whole.
       "!/etc/haproxy/**/.{*.sw?,#*}",
       "!/etc/haproxy/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",

@@ -176,8 +176,8 @@ fn binaries_are_not_compared_but_a_site_with_such_a_name_is() {
     assert_compares(
         &tree,
         &files(),
-        &["nginx/modules/js.conf"],
-        &["nginx/sbin/nginx", "nginx/modules/later.so"],
+        &["nginx/modules/js.conf", "nginx/sites/later.so"],
+        &["nginx/sbin/nginx", "nginx/modules/ngx_later_module.so"],
     );
 
     std::fs::write(tree.path("nginx/sites/shop.so"), "").unwrap();
