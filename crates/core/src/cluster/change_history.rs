@@ -39,11 +39,12 @@ impl Shared {
             return;
         }
 
-        // After a restart, the first scan may end later than the maintenance.
+        // After a restart, the first scan may end later than the maintenance. Without an earlier scan, as after an
+        // upgrade from 0.3.0, any difference may stem from the maintenance.
         let is_in_maintenance = self.standing == Standing::Maintenance
             || history.absence == Some(PlannedAbsence::Maintenance);
         history.has_protected_change |=
-            is_in_maintenance && history.own.is_some_and(|own| own.contents != contents);
+            is_in_maintenance && history.own.is_none_or(|own| own.contents != contents);
 
         // The boot ID keeps a node that has lost a write, or its whole state, from repeating a revision.
         let boot = u64::try_from(self.boot.0 % u128::from(u64::MAX)).unwrap_or_default();

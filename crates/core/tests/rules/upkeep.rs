@@ -193,6 +193,19 @@ fn repair_overwrites_a_change_made_in_service_only_after_a_failure() {
 }
 
 #[test]
+fn repair_spares_a_node_that_was_upgraded_from_a_release_without_a_history_in_maintenance() {
+    let mut net = cluster(pulling);
+    set_maintenance(&mut net, B, true);
+    shut_down(&mut net, B);
+    net.set_disk(B, PersistentState { history: ChangeHistory::default(), ..net.disk(B).unwrap() });
+
+    boot_with(&mut net, B, 1);
+    set_maintenance(&mut net, B, false);
+    assert_eq!((net.standing(B), has_pulled(&net)), (Standing::Quarantined, false));
+    assert!(verdict(&net, A).remedy[0].contains("unknown which side"));
+}
+
+#[test]
 fn unnecessary_admission_succeeds_and_its_end_quarantines_no_node() {
     let mut net = cluster(config);
     set_maintenance(&mut net, B, true);

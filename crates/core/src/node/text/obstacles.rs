@@ -217,7 +217,10 @@ impl Node {
         let diff = format!("{on}run `sudo vipward diff {with}`");
 
         let Some((side, master)) = self.shared.changed_side(node).zip(self.first_master()) else {
-            return format!("{diff} and fix the differences{}", self.sync_remedy(node));
+            let sync = self.sync_remedy(node);
+            return format!(
+                "{diff} and fix the differences{sync} (it is unknown which side has changed)"
+            );
         };
         let mut groups = self.groups.iter();
         let is_broken =
