@@ -71,7 +71,11 @@ impl Group {
 
 impl Shared {
     #[fault(PlannedMoveIgnoresExpiry = None)]
-    fn certificate_expired_only_on(&self, node: NodeId, other: NodeId) -> Option<Arc<str>> {
+    pub(crate) fn certificate_expired_only_on(
+        &self,
+        node: NodeId,
+        other: NodeId,
+    ) -> Option<Arc<str>> {
         let expired = |node| match node == self.config.me {
             true => self.expired_certificates.as_deref(),
             false => self.live_beat(node)?.expired_certificates.as_deref(),

@@ -113,6 +113,9 @@ impl Node {
             {
                 Finding::AtRisk { holder, service, risk: Risk::Unverified }
             }
+            Some(next) if self.shared.certificate_expired_only_on(master, next).is_some() => {
+                Finding::AtRisk { holder, service, risk: Risk::ExpiredCertificate { next } }
+            }
             Some(next) => match self.weighted_risk(group, master, next) {
                 Some(risk) => Finding::AtRisk { holder, service, risk },
                 None => Finding::Ok { holder, service, next },

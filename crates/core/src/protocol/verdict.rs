@@ -204,6 +204,11 @@ pub enum Risk {
         /// The master.
         master: NodeId,
     },
+    /// A certificate has expired on the master, but not on the standby.
+    ExpiredCertificate {
+        /// The standby that would take over.
+        next: NodeId,
+    },
     /// An LVS service on the master has too few usable real servers.
     TooFewServers,
     /// Some workers of the master's load balancer have stalled, but its check has not failed yet.

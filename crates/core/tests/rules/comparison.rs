@@ -279,6 +279,13 @@ fn planned_move_to_a_defective_standby_must_be_forced() {
 }
 
 #[test]
+fn status_is_not_ok_while_only_the_master_has_an_expired_certificate() {
+    let verdict = verdict(&with_expired(&["www.crt"], &[]).net, W);
+    assert_eq!(verdict.finding.level(), Level::AtRisk);
+    assert_eq!(verdict.why, ["lb-a has an expired certificate (www.crt)".into()]);
+}
+
+#[test]
 fn certificate_that_has_expired_on_both_nodes_blocks_nothing() {
     let mut site = with_expired(&["old.crt"], &["old.crt"]);
     assert_eq!(site.command(switchover(Some(B), false)), Ok(Done::Leads(B)));

@@ -12,18 +12,18 @@ const CHECK_REMEDY: &str =
     "check the load balancer's error log, its last change and its access to the backends";
 
 impl Node {
-    pub(super) fn on_weaker_standby(
+    pub(super) fn on_weaker_node(
         &self,
         group: &Group,
-        standby: NodeId,
-        master: NodeId,
+        node: NodeId,
+        better: NodeId,
         advice: &mut Advice,
     ) {
-        let Some(defect) = group.defect(&self.shared, standby, master) else {
-            return self.on_weighted_failure(standby, advice);
+        let Some(defect) = group.defect(&self.shared, node, better) else {
+            return self.on_weighted_failure(node, advice);
         };
 
-        let name = self.shared.config.name(standby);
+        let name = self.shared.config.name(node);
         let remedy = match defect {
             Defect::Check(_) => CHECK_REMEDY,
             Defect::Certificate(_) => {

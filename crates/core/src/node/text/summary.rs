@@ -44,6 +44,10 @@ impl Node {
                             name(master)
                         )
                     }
+                    Risk::ExpiredCertificate { next } => format!(
+                        "{serves}; a certificate has expired there, but not on {}",
+                        name(next)
+                    ),
                     Risk::TooFewServers => {
                         format!("{serves}; an LVS service there has too few real servers")
                     }

@@ -95,6 +95,11 @@ impl Node {
         let mut advice = Advice::default();
         match finding {
             Finding::Down(outage) => self.on_outage(group, outage, able, &mut advice),
+            Finding::AtRisk { holder, risk: Risk::ExpiredCertificate { next }, .. } => {
+                self.on_weaker_node(group, *holder, *next, &mut advice);
+                advice
+                    .add_remedy(format!("or `sudo vipward switchover {}`", self.group_name(group)));
+            }
             Finding::AtRisk { holder, service, risk } => {
                 if let Risk::ClaimsFail { master } = risk {
                     self.on_pending_claim(group, *master, &mut advice);
@@ -130,7 +135,7 @@ impl Node {
                         .add_remedy("find the cause of the failovers: `sudo vipward events --all`");
                 }
                 if let Risk::WeakerStandby { next } = risk {
-                    self.on_weaker_standby(group, *next, *holder, &mut advice);
+                    self.on_weaker_node(group, *next, *holder, &mut advice);
                 }
                 if group.healthier_standby(&self.shared, *holder).is_some() {
                     self.on_blocked_failover(group, *holder, *risk, &mut advice);
