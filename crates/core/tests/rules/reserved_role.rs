@@ -330,6 +330,7 @@ fn stopping_restarted_master_again_does_not_extend_time_its_role_is_reserved() {
     // The restarted daemon stops again before it is elected, so it has no master role to reserve.
     net.start(A);
     net.input(A, Input::Stop);
+    net.run(millis(2)); // The clean stop is written first.
     assert_eq!(net.stopped, [A, A]);
     net.run(H * 4);
     assert_eq!(net.masters(), []);
