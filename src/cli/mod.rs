@@ -236,8 +236,8 @@ enum Command {
         /// The new master. Default: the highest-ranked standby.
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
-        /// Proceed despite configuration drift, a failing preflight, `moves_per_hour` or a restart reservation. A
-        /// failing fatal check or a quarantine still prevents the switchover.
+        /// Proceed despite configuration drift, a failing preflight or comparative check, an expired certificate,
+        /// `moves_per_hour` or a restart reservation. A failing fatal check or a quarantine still prevents the switchover.
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -78,9 +78,8 @@ pub(crate) async fn send(
     probe: &VipProbe,
     balancer: &Balancer,
 ) -> Result<Response, Failure> {
-    let address = local_address(balancer, &destinations(config, group, me), probe.target.port())
-        .await
-        .map_err(Failure::Untested)?;
+    let address =
+        local_address(balancer, &destinations(config, group, me), probe.target.port()).await?;
     let target = probe
         .target
         .sent_to(address)
@@ -119,22 +118,29 @@ async fn local_address(
     balancer: &Balancer,
     destinations: &[IpAddr],
     port: u16,
-) -> Result<SocketAddr, String> {
+) -> Result<SocketAddr, Failure> {
     if balancer.listeners.is_empty() && !balancer.unknown.is_empty() {
-        return Err("the listeners are unknown; discovering them may require root".to_owned());
+        return Err(Failure::Untested(
+            "the listeners are unknown; discovering them may require root".to_owned(),
+        ));
     }
 
-    let mut listeners: Vec<_> = balancer
+    let (mut listeners, elsewhere): (Vec<_>, Vec<_>) = balancer
         .listeners
         .iter()
         .filter(|listener| listener.is_tcp() && listener.address.port() == port)
-        .filter(|listener| destinations.iter().any(|ip| listener.accepts(*ip)))
-        .collect();
+        .partition(|listener| destinations.iter().any(|ip| listener.accepts(*ip)));
     if listeners.is_empty() && balancer.unknown.is_empty() {
-        return Err(format!(
+        let problem = format!(
             "{} does not listen on port {port} of the VIP; correct its listener, or `probe.http`",
             printable(&balancer.name)
-        ));
+        );
+        // NAT may lead clients to a different port or address, but normally not to a loopback address.
+        let is_loopback_only = elsewhere.iter().all(|listener| listener.address.ip().is_loopback());
+        return Err(match elsewhere.first().filter(|_| is_loopback_only) {
+            Some(listener) => Failure::Failed(listener.address, problem),
+            None => Failure::Untested(problem),
+        });
     }
 
     // A listener on the VIP itself takes precedence, so a wildcard may serve a different site.
@@ -144,5 +150,7 @@ async fn local_address(
 
     let local = local_addresses().await;
     let address = listeners.iter().find_map(|listener| client_address(listener, &local));
-    address.ok_or_else(|| format!("no known listener on port {port} is reachable without the VIP"))
+    address.ok_or_else(|| {
+        Failure::Untested(format!("no known listener on port {port} is reachable without the VIP"))
+    })
 }
