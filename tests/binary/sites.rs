@@ -644,5 +644,9 @@ fn wait_sends_the_probes_request_to_the_local_load_balancer() {
         node.start_nginx("server { listen 10.0.1.60:80; return 200; }");
         let (is_blocked, output) = wait(node, "");
         assert!(!is_blocked && output.contains("not tested"), "{output}");
+
+        node.start_nginx("server { listen 127.0.0.1:80; return 200; }");
+        let (is_blocked, output) = wait(node, "");
+        assert!(is_blocked && output.contains("does not listen on port 80"), "{output}");
     });
 }
