@@ -27,6 +27,9 @@ pub(super) fn expected(kind: DrillKind, groups: usize, alerts: &[String]) -> Exp
 }
 
 /// Whether the fault itself can raise this alarm in a healthy cluster. The alarm must still clear afterwards.
+///
+/// EXEMPTION: Drills. The alarm `lvs-too-few` is allowed during a `silence` drill. Reason: The drill's fault also
+/// blocks the target node's checks of its real servers.
 pub(super) fn is_expected_alarm(kind: DrillKind, alarm: &str) -> bool {
     use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence, Switchover};
     let causes: &[DrillKind] = match alarm {
@@ -39,7 +42,6 @@ pub(super) fn is_expected_alarm(kind: DrillKind, alarm: &str) -> bool {
             &[Switchover, Crash, Silence, Balancer]
         }
         "preflight" => &[Silence, Api],
-        // The fault also blocks the daemon's checks of real servers.
         "lvs-too-few" => &[Silence],
         "declining" | "capacity" => &[Silence, Balancer, Busy],
         _ => &[],

@@ -68,6 +68,9 @@ class Situation:
         can_claim = not self.layout.in_cloud or node == owner or (node, "api") not in self.broken
         return node in self.serving and self.has_quorum(node, without) and can_claim
 
+    # EXEMPTION: `outage`, `takeover`, `bridge`. A node need not take over if it is in maintenance. Nor need it if,
+    # since the load balancers last ran together with the same files, it was away and a file or its peer's release
+    # changed. Reason: The operator or the consistency check may exclude that node on purpose.
     def candidates(self, owner: str | None) -> set[str]:
         """The load balancers that could keep or take a VIP of `owner`."""
         return {node for node in BALANCERS if self.is_able(node, owner) and node not in self.excluded}

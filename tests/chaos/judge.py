@@ -23,6 +23,12 @@ REDUNDANCY_SECONDS, REDUNDANCY_SECONDS_WITH_API_FAULTS = 30, 90
 WATCH_SECONDS = 150
 
 
+# EXEMPTION: All properties. The backend stories of plan.py overlap no other fault. Reason: The judge does not model the
+# waiting periods of a comparative check.
+#
+# EXEMPTION: `hang`, `streams`. Eviction is not judged: no property requires a keep-alive client to leave a node that
+# returns errors, or a stream to survive there. Reason: `hang` accepts any response or reset, and eviction may cut
+# streams (rule: eviction).
 class Judge:
     def __init__(self, cluster: Cluster, observer: Observer) -> None:
         self.cluster, self.observer, self.layout = cluster, observer, cluster.layout

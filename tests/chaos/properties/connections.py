@@ -13,6 +13,8 @@ from .finding import Finding
 RELEASE_SECONDS = 5
 
 
+# Two delays are not measured. The lasting clients retransmit every second, so `hang` excludes TCP's longer pauses. A
+# request that hangs after a successful TLS handshake is dated from the end of that handshake, however slow it was.
 def nothing_hangs(history: History) -> Iterator[Finding]:
     """Once the VIP's owner serves new connections, an old connection must be answered or reset."""
     for kind, sessions in history.sessions.items():
@@ -27,6 +29,9 @@ def nothing_hangs(history: History) -> Iterator[Finding]:
                     yield judge_wait(history, kind, wait)
 
 
+# EXEMPTION: `hang`. Behind the anti-flood firewall, a connection may hang after a reboot, or after any move except a
+# single planned one with `seamless`. Reason: That firewall silently drops untracked connections, with any failover
+# tool.
 def is_dropped_by_firewall(history: History, session: Session) -> bool:
     """An anti-flood rule silently drops the connections that its host has not tracked, unless the bridge drains them."""
     plan = history.plan

@@ -17,6 +17,8 @@ from .finding import Finding
 SETTLING_SECONDS = 5
 
 
+# EXEMPTION: `outage`, `takeover`, `harm`. When a different node begins to serve, one request may be lost, and the
+# connections that are open at that instant may be reset. Reason: A move breaks open connections.
 def without_handovers(samples: list[Sample]) -> list[Sample]:
     """Omits the requests that are open at the instant at which the other load balancer takes over."""
     answered = [it for it in samples if it.is_prompt]
@@ -118,6 +120,8 @@ def bridged_until(history: History, situations: Situations, group: str, failure:
     return min((it.began - TIMEOUT for it in obstacles), default=math.inf)
 
 
+# EXEMPTION: `bridge`. An established connection may be reset. Reason: A dying load balancer loses the connections in
+# its accept queue.
 def bridge_refuses_nothing(history: History, situations: Situations) -> Iterator[Finding]:
     if not history.plan.layout.seamless:
         return

@@ -22,6 +22,9 @@ def has_api_faults(history: History) -> bool:
     return history.plan.layout.in_cloud and bool(history.plan.affected(Effect.API))
 
 
+# EXEMPTION: `status`. In two cases, a node may report an outage although clients are served: the configuration contains
+# a mistyped cloud VIP, or the node's daemon has restarted and cannot reach the API. Reason: The mistyped VIP really is
+# not served, and a restarted daemon cannot know a VIP's owner without the API.
 def may_report_outage(history: History, situation: Situation, node: str) -> bool:
     """Although clients are served: a mistyped VIP is in fact down, and a new process without the API cannot know the owner."""
     plan = history.plan
@@ -129,6 +132,15 @@ def approved_node_stays_idle(history: History) -> Iterator[Finding]:
         )
 
 
+# EXEMPTION: `webhooks`. A move need not be reported if the new master's daemon is restarted in the same test run.
+# Reason: Notifications are queued in memory, so a restart can lose them.
+#
+# EXEMPTION: `webhooks`. Suppose that lb-a claims a VIP, but the API's responses to lb-a are lost, and the VIP then
+# moves on to lb-b. The move to lb-a need not be reported, provided that a failover report names lb-a as the previous
+# master. Reason: The VIP may leave before any API read shows the move, so no node has evidence of it.
+#
+# EXEMPTION: `webhooks`. With API faults or an isolated node, a failover may be reported twice. Reason: If the webhook's
+# response is lost, the node sends the notification again.
 def webhook_mismatch(history: History) -> str:
     plan = history.plan
     for group, first_owner in plan.layout.first_owners.items():

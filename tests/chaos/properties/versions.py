@@ -32,6 +32,8 @@ def missed_release(history: History, situations: Situations, node: str) -> tuple
     return None
 
 
+# EXEMPTION: `quarantine`. An outdated node may serve a VIP that has not left it yet. Reason: The cloud delivers that
+# VIP regardless of the quarantine.
 def outdated_node_does_not_serve(history: History, situations: Situations) -> Iterator[Finding]:
     for node in BALANCERS:
         missed = missed_release(history, situations, node)
@@ -68,6 +70,9 @@ def forces_move(history: History, period: Period, master: str, since: float) -> 
     return bool(action.effect & ~(Effect.MOVE | Effect.DRIFT))
 
 
+# EXEMPTION: `rollback`. Only the first group is judged. A reboot, a daemon restart with announced VIPs, and a move
+# during a fault of the master or a voter may restore an older version. Reason: The first group's master defines the
+# version. In the other cases, the alternative can be an outage.
 def planned_move_keeps_version(history: History) -> Iterator[Finding]:
     """Only the first group is judged, because its master defines the cluster's version."""
     responses = [it for it in history.requests["web", 80] if it.is_prompt]

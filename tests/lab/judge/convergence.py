@@ -15,6 +15,10 @@ from .verdict import timeouts_of
 LASTING = ("cut", "one-way", "freeze", "gateway", "metadata")
 
 
+# EXEMPTION: I3, I8. In the lab's Alibaba Cloud scenarios, the time limit for convergence is extended by the duration of
+# three cloud operations, including the polling for their results. If a node is killed while polling, it need not log a
+# result. Its last request may reach the cloud up to 50 ms after the recorded time of the kill. Reason: An operation
+# continues after its caller has died, and the lab records a kill before the signal takes effect.
 def bound(scenario):
     """Seconds, and the sentence that says why."""
     election = 3 * scenario.lease + 6 * scenario.heartbeat
@@ -30,6 +34,9 @@ def bound(scenario):
     return seconds, reason
 
 
+# EXEMPTION: I3. The lab does not check convergence if a fault lasts until the end of the scenario, or if an event log
+# has lost lines. Its convergence check accepts the loss of 5 % of the client requests. Reason: A run with a lasting
+# fault or an incomplete log cannot show convergence. Scenarios set their own limits for lost requests.
 def judge(recording, calls, verdict):
     del calls
     scenario = recording.scenario

@@ -36,6 +36,9 @@ def unexplained(recording, row, verdict):
         verdict.find("I8", row["arrived"], f"{what} (request id {row['request_id']}): nothing says why it was made", row)
 
 
+# EXEMPTION: I8. In the lab, the event log need not have an answer that came after `call_timeout`. That period runs from
+# the request's arrival, or from the call's logged start if the daemon logged a timeout. Reason: The daemon has stopped
+# waiting, and its timer starts before the request arrives.
 def well_explained(row, call, slack, verdict):
     what = f"{call.node}'s {call.operation} for {call.address}"
     absent = [word for word, value in (("cause", call.cause), ("term", call.term), ("group", call.group)) if value is None]

@@ -38,6 +38,9 @@ class Layouts:
         """The versions that the node may have used in that time."""
         return [layout for layout in self.of[node] if layout.since <= until and since <= layout.until]
 
+    # EXEMPTION: I3, I6, I7. The lab checks stability (I6) only for addresses whose configuration does not change during
+    # the scenario. For an added address, the checker's time limits start when it is added. If an address is removed and
+    # added again, the lab allows an additional claim for it. Reason: Adding an address requires a claim.
     def always(self, group: str, address: str) -> bool:
         """Whether no change concerned the address."""
         return all(layout.has(group, address) for layouts in self.of.values() for layout in layouts)

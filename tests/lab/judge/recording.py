@@ -186,6 +186,9 @@ class Recording:
         found = [m for journal in self.journals.values() for m in journal.masterships if group is None or m.group == group]
         return sorted(found, key=lambda m: m.begin)
 
+    # EXEMPTION: I2, I8. In the lab, the preflight's test calls require neither a lease nor an entry in the event log. A
+    # test call is not exempt if the cloud accepts it although the caller does not own the address. Reason: The exempt
+    # calls change nothing.
     def is_probe(self, row):
         """The preflight of an API without DryRun (rule: preflight): calls that can change nothing.
 

@@ -96,6 +96,12 @@ impl World {
     }
 
     /// Runs random address changes and faults in a fresh world, instead of the seed's usual scenario.
+    ///
+    /// EXEMPTION: I12. Groups and addresses change only in an extra simulation run, which is made for some of the
+    /// random seeds. That run can also include membership changes, the consistency check and a slow arbiter, but no
+    /// node loses its disk. Only four invariants are checked: a single lease holder (I1), one kernel per announced VIP
+    /// (I9), one group per address (I12) and no harm (I13). In addition, all changes must complete, and all VIPs must
+    /// be served. Reason: The other checks assume that the addresses do not change.
     pub(crate) fn run_address_changes(&mut self, rng: &mut Rng) {
         self.prepare_address_run();
         self.await_every_node(Layout::FIRST, "has not joined the cluster", |world, node| {

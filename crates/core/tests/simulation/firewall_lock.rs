@@ -53,6 +53,10 @@ impl World {
     }
 
     /// Locks nftables just before a change, most often before the one that precedes a resignation.
+    ///
+    /// EXEMPTION: I9. The simulation locks nftables only while a daemon is running, so a lock never delays the removal
+    /// of a crashed daemon's allow rule. Reason: The kernel removes that rule, and the rule "allow rule" assumes that
+    /// it does so within a quarter of a heartbeat interval.
     fn maybe_lock_firewall(&mut self, node: usize, permit: Permit) {
         let mut rng = Rng::new(self.now); // A separate stream leaves the other faults of the seed unchanged.
         let strikes = self.faults && rng.percent(if permit == Permit::Close { 40 } else { 1 });

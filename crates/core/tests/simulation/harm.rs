@@ -1,7 +1,7 @@
 //! Checks invariant I13: no action of vipward interrupts a VIP that would otherwise have been served.
 //!
 //! Each output that can interrupt a VIP is checked against the state of the simulated world, not against what the node
-//! knows. `docs/protocol.md` lists the exemptions.
+//! knows.
 
 use vipward_core::{
     AddressId, Cause, CloudCall, EventKind, GroupId, OnIsolation, Output, RoleName,
@@ -38,6 +38,16 @@ impl World {
     }
 
     /// Checks a node's request to remove a VIP from its kernel.
+    ///
+    /// EXEMPTION: I13. After a master has been elected, a delayed request or another program can move a VIP to a
+    /// standby. That standby may remove the VIP from its kernel even while the VIP's traffic arrives there. Reason: The
+    /// master has reported that it owns the VIP, and the standby relies on that. The report was true when it was sent,
+    /// and the master later reclaims the VIP.
+    ///
+    /// EXEMPTION: I13. A node may remove a VIP from its kernel without knowing that the cloud has just assigned it that
+    /// VIP. This is allowed only if the node's API reads show the previous owner throughout `propagation_delay`. That
+    /// can happen if the reads are stale. It can also happen if the node sent a claim, restarted its daemon, and made
+    /// the reads before the claim took effect. Reason: The node has no evidence that could contradict these reads.
     pub(crate) fn check_removal(&mut self, node: usize, place: VipIndex) {
         let (group, address) = place;
         let config = &self.hosts[node].config;
@@ -64,6 +74,12 @@ impl World {
     }
 
     /// Checks that a master that resigns as unable to serve does not interrupt its layer 2 VIPs needlessly.
+    ///
+    /// EXEMPTION: I13. A node may remove a working VIP from its kernel because of a reload or
+    /// `on_isolation = "release"`. A master may resign whenever it has a failing health check or a kernel fault. After
+    /// any machine fails or recovers, or has its firewall locked, the checker accepts all resignations until every node
+    /// has had time to notice. Reason: The operator chose these removals, and a node can act only on what it can
+    /// observe.
     pub(crate) fn check_resignation(&mut self, node: usize, group: usize) {
         let host = &self.hosts[node];
         let has_own_fault = host.failing_checks.contains(&true)
@@ -88,6 +104,9 @@ impl World {
     }
 
     /// Checks that a node whose fatal check is failing or has never passed does not take a VIP from a node that serves it.
+    ///
+    /// EXEMPTION: I13. A claim may move a VIP to a node whose kernel then refuses to add the VIP. Reason: A node can
+    /// observe the refusal only as master. It then resigns (rule: ability).
     pub(crate) fn check_claim(&mut self, node: usize, call: &CloudCall) {
         let Some(address) = call.operation.mutates() else { return };
         let place = (call.group.index(), address.index());

@@ -187,6 +187,12 @@ impl World {
 
     /// Plans the next membership change once every node has the newest voter list. The previous change may still be in
     /// progress.
+    ///
+    /// EXEMPTION: I1, I3. The simulated operator does not change the membership before the first bootstrap. After each
+    /// membership change, the operator reloads all nodes before the next change. At least one voter always keeps its
+    /// stored state. If the addition of a machine is reverted, that machine is not started afterwards. Reason: This is
+    /// the documented procedure. A separate test enumerates operator actions, including those that depart from this
+    /// procedure.
     pub(crate) fn change_voters(&mut self) {
         if self.members.lists.len() > MAX_CHANGES
             || self.has_no_cluster()

@@ -41,6 +41,9 @@ pub(crate) struct Route {
 
 impl World {
     /// Sends a request over every link, or a probe if `request` is `None`.
+    ///
+    /// EXEMPTION: All invariants. In the simulation, heartbeats do not alternate between links, and `crash` is the only
+    /// drill. Reason: The lab tests alternating links and the other drills.
     pub(crate) fn send(&mut self, from: usize, to: usize, request: Option<&Request>) {
         if self.network.firewalled[from][to] {
             return;

@@ -39,6 +39,13 @@ fn has_persisted(
 
 impl World {
     /// Lets the simulated operator fix what the cluster cannot fix automatically. Runs once per heartbeat interval.
+    ///
+    /// EXEMPTION: I3. The cluster may need manual intervention to converge. The simulated operator runs `bootstrap` in
+    /// four cases: the cluster cannot form; it has permanently lost its quorum; a node cannot confirm the membership;
+    /// or a reload's error message recommends the command. If a removed machine keeps a node from joining, the operator
+    /// stops that machine. The operator also deletes obsolete arbiter records, and runs `admit` if only quarantined
+    /// nodes are left. With `preempt`, a failed takeover can leave a node on probation, and the operator then reloads
+    /// that node (rule: failed attempt). Reason: In these cases, vipward waits for an operator by design.
     pub(crate) fn run_operator(&mut self) {
         let (now, time_limit) = (self.now, 10 * self.plan.longest_lease);
         let serves = (0..self.plan.groups()).any(|group| self.master_of(group).is_some());
@@ -158,6 +165,10 @@ impl World {
     }
 
     /// Runs `vipward bootstrap` on one load balancer.
+    ///
+    /// EXEMPTION: I1. The simulated operator always stops removed machines before running `bootstrap` and before
+    /// deleting arbiter records. Reason: Bootstrapping and deleting records both override the protection against split
+    /// brain, so the manual tells operators to stop removed machines first.
     fn bootstrap(&mut self) {
         if self.has_no_cluster() && self.observer.used.iter().any(|term| *term > 0) {
             self.observer.terms_preserved = false; // No remaining node knows the earlier terms.

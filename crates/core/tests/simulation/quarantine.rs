@@ -34,6 +34,10 @@ struct NodeHistory {
 
 impl World {
     /// Whether the oracle forbids quarantining `node`.
+    ///
+    /// EXEMPTION: I10, I13. A quarantine counts as wrong only if the node could know better: both daemons saw their
+    /// loads, a heartbeat of the master arrived after the last change, and no stored state was lost. A repair ends a
+    /// node's status as the last master. Reason: Without evidence, quarantine is the intended outcome.
     pub(crate) fn must_be_eligible(&self, node: usize) -> bool {
         let NodeHistory { master, is_last_master, .. } = self.file_history.nodes[node];
         let rejoin =

@@ -41,6 +41,9 @@ impl FaultClass {
 
 impl World {
     /// The time allowed for a recovery from faults of these classes.
+    ///
+    /// EXEMPTION: I3, I11. After a VIP moves, both test suites allow an outage until the cloud has had time to redirect
+    /// the traffic. Reason: The API confirms a move before the traffic follows.
     pub(crate) fn recovery_bound(&self, classes: impl IntoIterator<Item = FaultClass>) -> Nanos {
         let plan = &self.plan;
         // If a move needs a release and a claim, allow two more calls: the former master's, and one that is refused.
@@ -62,6 +65,10 @@ impl World {
     }
 
     /// Whether a fault of that class is present now.
+    ///
+    /// EXEMPTION: I10. The time bound includes a reserved role whenever a master has reserved it, even without
+    /// `on_stop = "hold"`. Reason: A master also reserves its role if every standby has drifted or is weaker
+    /// (rule: reserved role).
     pub(crate) fn has_fault(&self, class: FaultClass) -> bool {
         let config = &self.plan.configs[0];
         let mut nodes = 0..self.plan.voters();

@@ -348,6 +348,12 @@ impl World {
 
     /// Checks that some time after the election only the master's kernel has the addresses, even if the former master's
     /// daemon has stopped.
+    ///
+    /// EXEMPTION: I6. A former master's kernel may keep the VIPs until the successor's claim has finished and
+    /// `propagation_delay` has passed. If a stale read still shows a VIP on the former master, the delay starts again.
+    /// A stopping daemon also waits for this delay. While it waits, the daemon may remain master of any group that it
+    /// keeps because of `on_stop = "hold"` (rule: reserved role). If the wait exceeds the 20 s limit for a stop
+    /// (rule: stopping), the VIPs stay in the kernel until the daemon restarts. See the rule "departure".
     fn check_kernels(&mut self, watch: &Watch, fault: MasterFault, group: usize) {
         let mut long = 2 * self.plan.lease + 2 * self.plan.heartbeat;
         let mut exempt = None;
@@ -397,6 +403,8 @@ impl World {
     }
 
     /// The maximum time from the failure to the election.
+    ///
+    /// EXEMPTION: I6. With `seamless`, the checker allows one extra second for a takeover. See the rule "reply path".
     fn election_bound(&self, watch: &Watch, fault: MasterFault, group: usize) -> Nanos {
         let config = &self.plan.configs[0];
         let heartbeat = self.plan.heartbeat;
@@ -465,6 +473,10 @@ impl World {
 
     /// Checks that a takeover makes at most one mutating cloud call per VIP, or two if it must release the VIP first
     /// (invariant I7).
+    ///
+    /// EXEMPTION: I7, I10. Where the cloud cannot reassign an address directly, a claim may take two calls. For
+    /// `command` and Alibaba Cloud VIPs, each call may take up to `move_timeout`. Reason: The address must first be
+    /// released from its current owner.
     fn check_counts(&mut self, watch: &Watch) {
         let most = match self.plan.configs[0].claim {
             ClaimMode::Fast => 1,

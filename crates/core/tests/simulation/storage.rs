@@ -36,6 +36,9 @@ pub(crate) struct StoragePlan {
 
 impl StoragePlan {
     /// Gives a pair of load balancers an arbiter, and adds some storage faults to the mix.
+    ///
+    /// EXEMPTION: I6. In the simulation runs that inject a single failure, the arbiter's storage is always fast enough
+    /// for the configured lease. Reason: Slower storage raises `arbiter-slow`.
     pub(crate) fn draw(
         rng: &mut Rng,
         configs: &mut [Arc<Config>],

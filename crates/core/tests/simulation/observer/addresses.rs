@@ -61,6 +61,17 @@ impl Observer {
         }
     }
 
+    /// EXEMPTION: I12. After a machine is removed from the cluster, the checker ignores its addresses unless it still
+    /// has a lease. Reason: Without a lease, the machine cannot claim or announce an address. Nor can the members ask
+    /// it to confirm an address change.
+    ///
+    /// EXEMPTION: I12. After an address is moved to a different group, a node might still use it in the old group. This
+    /// can happen if the node has no stored address list, or if its vipward version predates the rule "confirmed
+    /// address". The consistency check stops this node, except in four cases: `admit`, `bootstrap` or `last_resort` was
+    /// used; the cluster has no reference configuration yet; a node with the old version set the reference; or two
+    /// partitioned load balancers both lost their state during the move. The simulation allows this violation only if
+    /// the node joined without a stored address list, and the run uses `bootstrap` or `last_resort`. Reason: The node
+    /// uses its addresses without asking its peers to confirm them.
     pub(super) fn address_output(
         &mut self,
         node: usize,

@@ -165,6 +165,16 @@ impl Observer {
 
     /// Checks invariant I2 for a claim or release: one heartbeat interval of the lease remains, a quorum has confirmed
     /// the lease, and the call does not blindly repeat one with an unknown outcome.
+    ///
+    /// EXEMPTION: I2. After a cloud call with an unknown outcome, the master must normally use conditional calls. If a
+    /// later read shows the VIP on a reachable peer, the master may claim it unconditionally. Only the tests in
+    /// `crates/core/tests/rules` check that the peer is reachable. Reason: The peer may be serving clients. To claim
+    /// the VIP conditionally, the master must first unassign it from the peer, and so interrupt those clients. An
+    /// unconditional claim is less risky, because it rarely takes effect late. If a late claim does move the VIP, the
+    /// current master moves it back (rule: unknown outcome).
+    ///
+    /// EXEMPTION: I2. A claim may be unconditional after EC2 has twice refused to release an IPv4 VIP, or if the
+    /// cloud's API has no conditional calls. See the rule "fenced claim".
     fn check_mutating_call(
         &self,
         node: usize,

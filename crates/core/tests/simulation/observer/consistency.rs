@@ -399,6 +399,11 @@ impl Observer {
 
     /// Whether a node's configuration files equal those that a master had on disk, at reference version `oldest` or
     /// later. The node must also have loaded them, unless that master had not loaded them either.
+    ///
+    /// EXEMPTION: I5. The checker accepts any version of the files that a master has had since the current reference
+    /// was set. If neither node has loaded those files, only the rule tests check which versions they are running. The
+    /// lab does not distinguish a reboot from a daemon restart. Reason: A node can know only what the scans and
+    /// heartbeats have shown (rule: configuration class).
     fn has_master_contents(&self, node: usize, oldest: Option<Reference>) -> bool {
         let eligibility = &self.incarnations[node].eligibility;
         let Some((digest, is_applied)) = eligibility.configured else { return false };

@@ -34,6 +34,10 @@ impl Observer {
     }
 
     /// Whether `voter` may consider `node` unreachable although its last heartbeat has not timed out.
+    ///
+    /// EXEMPTION: I5. For one heartbeat interval plus one lease after a voter first mistakes TCP resets for a crash, it
+    /// need not prefer that peer to a drifted candidate. Reason: To the voter, the peer is unreachable
+    /// (rule: refuted crash).
     pub(super) fn appears_crashed(&self, node: usize, voter: usize) -> bool {
         let (of, by) = (&self.incarnations[node], &self.incarnations[voter]);
         let duration = by.heartbeat() + nanos(by.config.timing.lease());
@@ -43,6 +47,13 @@ impl Observer {
     }
 
     /// Whether the lease of `node` may overlap with that of a successor.
+    ///
+    /// EXEMPTION: I1, I9. The first time that a daemon mistakes a firewall's TCP resets for the crash of a particular
+    /// incarnation, that incarnation's lease may overlap with a successor's. The exemption lasts one heartbeat interval
+    /// plus one lease, which is the arbiter lease if the incarnation holds the arbiter's vote. The simulation injects
+    /// such firewalls in an extra run, whose only other faults are crashes. The lab scenario that allows this overlap
+    /// counts elections and moves instead of running the checker. Reason: Until the next sign of life, the resets
+    /// cannot be told from a crash (rule: refuted crash).
     pub(crate) fn may_overlap(&self, node: usize, real: Nanos) -> bool {
         let victim = &self.incarnations[node];
         let holds_record =

@@ -20,6 +20,10 @@ pub(crate) struct ExpectedEvent {
 }
 
 impl Observer {
+    /// EXEMPTION: I8. Once a call or an election has failed 32 times over at least a minute, the daemon no longer logs
+    /// every repeat. The simulation checks the events before the repeats are filtered out. The lab still requires every
+    /// call to be in the log. Reason: In a long outage, the repeats would displace the events that explain the outage.
+    /// Successes are always logged.
     pub(super) fn journaled(&mut self, node: usize, at: Moment, hosts: &[Host], event: &Event) {
         match &event.kind {
             EventKind::RoleChanged { from, to, .. } => {
@@ -115,6 +119,10 @@ impl Observer {
     }
 
     /// Checks that voluntary resignations stay within `moves_per_hour` (invariant I7).
+    ///
+    /// EXEMPTION: I7. If the master cannot serve, a failover may exceed the move budget (`moves_per_hour`), but must
+    /// still wait for any flap damping pause. Each `maintenance on` and each cloud notice allows one move beyond the
+    /// budget. Reason: The availability guarantee (I10) requires these failovers. See also the rule "notices".
     pub(super) fn count_move(&mut self, node: usize, at: Moment, group: usize, cause: Cause) {
         let voluntary = match cause {
             Cause::Switchover | Cause::Preempt | Cause::Preventive => true,

@@ -276,6 +276,10 @@ impl Observer {
     }
 
     /// Checks that no other node has a valid lease while `node` does (invariant I1).
+    ///
+    /// EXEMPTION: I1, I9. If a machine's clock has stopped, the checker ignores the leases, arbiter leases and allow
+    /// rules that the machine had at that moment. Reason: The machine cannot know that time has passed (`docs/lan.md`,
+    /// Limitations).
     pub(super) fn check_single_master(
         &mut self,
         node: usize,
@@ -302,6 +306,10 @@ impl Observer {
     }
 
     /// Checks a node's event that it has become master.
+    ///
+    /// EXEMPTION: I4. During the one overlap after a faked crash, the node that appeared to crash may complete an
+    /// election in a lower term than its successor's. Reason: A vote from before the apparent crash may still be in
+    /// transit. No node's own term decreases.
     pub(super) fn elected(&mut self, node: usize, at: Moment, group: usize, election: Election) {
         let lists = self.incarnations[node].lists;
         let term = election.term;

@@ -26,6 +26,11 @@ impl Local {
     /// Whether the last hook that ran for a group matches the node's role. A node that becomes a standby must undo
     /// `on_master`. So must a node that stops, unless it stays master across the restart. A running former master that
     /// keeps its VIPs must not (rule: undo hook).
+    ///
+    /// EXEMPTION: I6. When a master's daemon stops, it must normally run a hook that undoes `on_master`. If the master
+    /// reserves its role, the checker requires the undo only if an `on_stop` hook is configured. With
+    /// `on_isolation = "release"`, a master also runs the undo hook after losing its quorum, but the checker does not
+    /// measure how soon. See the rule "undo hook". The tests in `crates/core/tests/rules` check how soon the hook runs.
     fn fits(&self, config: &Config, group: usize, role: RoleName) -> bool {
         let last = self.last_hook[group].as_ref();
         match role {

@@ -88,6 +88,10 @@ impl Observer {
         }
     }
 
+    /// EXEMPTION: I1. After a restart, a node must wait before it votes (rule: voting delay). The checker allows two
+    /// things during this wait: a duplicate of the node's earlier vote may arrive late, and the node may start an
+    /// election. Reason: Neither is a new vote. The checker assumes that the node has not voted for itself, and reports
+    /// a violation if the node wins without enough other votes.
     #[allow(clippy::too_many_arguments)] // The arguments together describe one vote or lease renewal.
     pub(super) fn promised(
         &mut self,

@@ -122,6 +122,17 @@ impl Observer {
 
     /// Finds a load balancer that `voter` should have preferred to `candidate`. It must be reachable, be electable, and
     /// have the reference configuration.
+    ///
+    /// EXEMPTION: I5. The simulation does not check that a successor named by a failing or interrupted master is the
+    /// best one. Reason: The rule tests check the master's choice (rule: drift in service).
+    ///
+    /// EXEMPTION: I5. During a membership change, a voter need not prefer a node in sync that lacks a quorum of its own
+    /// voter lists. Reason: That node cannot be elected, so waiting for it would violate I10 (rule: drift in service).
+    ///
+    /// EXEMPTION: I5. Suppose that lb-a has the reference configuration and lb-b has drifted from it. lb-b may still be
+    /// elected in three cases: lb-a has no quorum; lb-a is still being added to the cluster; or only lb-b passes its
+    /// preflight. Reason: Either lb-a cannot be elected, or its claims are expected to fail. Waiting for lb-a would
+    /// violate the availability guarantee (I10).
     fn reachable_better_node(
         &self,
         voter: usize,
@@ -289,6 +300,9 @@ impl Observer {
 
     /// Whether an operator admitted `node` with the configuration `digest`, and the reference configuration has not
     /// changed since.
+    ///
+    /// EXEMPTION: I5. After a daemon restarts, a voter may have heartbeats from both the old and the new process.
+    /// `vipward admit` may then accept the configuration of either process. See the rule "two incarnations".
     pub(super) fn is_admitted(
         &self,
         node: usize,

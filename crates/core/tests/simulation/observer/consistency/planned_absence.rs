@@ -48,8 +48,9 @@ impl Observer {
 
     /// Whether the node has had the files that a master had at reference version `oldest` or later.
     ///
-    /// Exemption (I5): a master that has returned to such files by a rollback counts as unchanged. The rule tests
-    /// `config_sequences` and `upkeep` judge rollbacks.
+    /// EXEMPTION: I5. After a planned absence, the simulation accepts a node that has ever had the files of the master,
+    /// even if that master has returned to them by a rollback. Reason: The rule tests `config_sequences` and `upkeep`
+    /// judge rollbacks (rule: missed change).
     pub(super) fn may_be_ahead(&self, node: usize, oldest: Option<Reference>) -> bool {
         let past = &self.consistency.past_contents[node];
         let mut masters = self.consistency.of_masters.iter();

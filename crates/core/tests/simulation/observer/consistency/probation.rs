@@ -38,6 +38,9 @@ impl Observer {
 
     /// Whether a majority adopted a new reference configuration less than one lease period ago. "New" means newer than
     /// the version that `node` must currently match.
+    ///
+    /// EXEMPTION: I5. A joining node may use an outdated reference configuration for up to one lease period. Reason:
+    /// The message with the new reference is still in transit.
     fn is_reference_recent(&mut self, node: usize, at: Moment) -> bool {
         let force = self.in_force();
         let incarnation = &mut self.incarnations[node];
@@ -124,6 +127,10 @@ impl Observer {
 
     /// The last master has missed nothing at the time when it rejoins. An election during its probation does not undo
     /// that, unless the node's configuration or the reference configuration's digest changes too.
+    ///
+    /// EXEMPTION: I5. A last master that has rejoined with drift may finish its probation although a peer is elected
+    /// meanwhile, provided that neither its digest nor the reference's changes. Reason: The rule "missed change"
+    /// applies at the time of rejoining.
     fn note_rejoin_without_missed_change(&mut self, node: usize) {
         let eligibility = &self.incarnations[node].eligibility;
         let newest = eligibility.sent_reference.max(eligibility.received_reference);
