@@ -47,7 +47,7 @@ pub struct StatusDocument {
     pub muted_ms: u64,
     /// This node's configuration digest.
     pub digest: String,
-    /// The reference configuration. The master sets it, and a standby must match it to become master.
+    /// The reference configuration. The master sets it, and the other nodes are compared with it.
     #[serde(default)]
     pub reference: Option<ReferenceDocument>,
     /// The load balancers that may become master now, but would be quarantined (excluded from elections) after their
@@ -178,7 +178,7 @@ pub struct RebootWarningDocument {
     pub message: String,
 }
 
-/// The reference configuration. The master sets it, and a standby must match it to become master.
+/// The reference configuration. The master sets it, and the other nodes are compared with it.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReferenceDocument {

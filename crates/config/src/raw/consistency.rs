@@ -35,7 +35,7 @@ pub(crate) struct RawConsistency {
     /// Whether a quarantined node (one whose configuration differs from the master's) may become master when no other
     /// node can.
     pub last_resort: bool,
-    /// What a node does when its files differ from the master's.
+    /// What a quarantined node does. A node that has only drifted is not repaired.
     pub repair: RawRepair,
     /// The command that validates the master's files after `repair = "pull"` or `vipward sync` has installed
     /// them. If the command fails, the previous files are restored. Example:

@@ -40,7 +40,7 @@ pub(crate) struct RawState {
     /// The directory for election state and the event log (journal).
     #[schemars(extend("x-kind" = Kind::Path))]
     pub directory: PathBuf,
-    /// The size at which the event log (journal) is rotated.
+    /// The total size of the event log (journal). Its file is rotated at half of this size.
     #[schemars(extend("x-minimum" = "1MiB", "x-maximum" = "16GiB"))]
     pub journal_size: Size,
 }

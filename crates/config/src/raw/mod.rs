@@ -71,7 +71,7 @@ pub(super) struct RawConfig {
     #[schemars(extend("x-change" = "reload"))]
     pub checks: Vec<RawCheck>,
     /// The files, command output and package versions that are compared between nodes. On the master, these items form
-    /// the reference configuration. A standby must match the reference configuration to become master.
+    /// the reference configuration. A standby that differs has drifted or is quarantined.
     #[schemars(extend("x-change" = "reload"))]
     pub consistency: Option<RawConsistency>,
     /// Monitoring and connection synchronization for Linux Virtual Server (LVS).
