@@ -1,4 +1,8 @@
 //! Detects the periodic network refresh of Amazon Linux, which drops the primary address after a secondary IP has moved.
+//!
+//! `amazon-ec2-net-utils` refreshes the network configuration every minute. After a `secondary-ip` VIP has moved, the
+//! refresh reloads systemd-networkd, which drops the primary address until DHCP replies. If the DHCP reply is slow, the
+//! node misses heartbeats and the VIP fails over. That failover causes another reload, so the cycle can repeat.
 
 use std::path::Path;
 

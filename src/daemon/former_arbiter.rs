@@ -1,6 +1,11 @@
 //! Retires the arbiter's record after `[arbiter]` has been removed from the configuration (rule: arbiter membership).
 //!
 //! The new configuration does not name the store, so a daemon with an arbiter saves its location in the state directory.
+//!
+//! When a witness replaces the arbiter, the load balancers *retire* the record of the first group in `[[groups]]` by
+//! writing the new list of nodes into it. Otherwise, a machine with the old `vipward.toml` and an empty state directory
+//! could still obtain the arbiter's vote. The new `vipward.toml` no longer names the store, so the load balancers read
+//! its location from `arbiter.json`.
 
 use std::io;
 use std::path::{Path, PathBuf};

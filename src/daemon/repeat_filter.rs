@@ -3,6 +3,10 @@
 //!
 //! Whether an attempt is logged depends on its result. While attempts may be omitted, the event that starts one is
 //! therefore held back until its result is known, or until an unrelated event is logged.
+//!
+//! Once a cloud call, election or vote has failed 32 times over at least a minute, further failures are logged only
+//! every 10 minutes, or when the reason changes. The event `failure-repeated` counts the omitted attempts. The event
+//! `failure-ended` is logged after a success, or after two minutes without a failure.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //!
 //! Silence alone is not evidence of a hang. The watchdog counts its own rounds instead of reading a clock, so a freeze
 //! of the whole process counts as one round. A round in which a thread is waiting for a CPU or a disk does not count.
+//!
+//! The process is not ended if `/proc` cannot be read. The watchdog of the systemd unit makes none of these exceptions.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};

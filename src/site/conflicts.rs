@@ -1,4 +1,7 @@
 //! Reports hosts outside the cluster that answer for an announced VIP.
+//!
+//! `check --cloud` recognizes a peer by the MAC addresses of its `links`. A peer that serves the VIP on a different
+//! interface is reported like any other host.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

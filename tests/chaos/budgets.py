@@ -54,7 +54,7 @@ def detection(layout: Layout, symptom: Symptom) -> float:
 
 
 def failed_claims(layout: Layout) -> float:
-    """docs/protocol.md, "Retrying after a failed attempt"."""
+    """`RETRY_FACTOR` in crates/core/src/election/ability.rs."""
     return 8 * (CALL_TIMEOUT + lease(layout)) if layout.in_cloud else 0.0
 
 
@@ -74,7 +74,7 @@ def for_recovery(layout: Layout, steps: list[Step]) -> float:
     """The budget when a node becomes able to serve. Its checks must pass, and a restarted daemon does not vote for one lease."""
     seconds = RISE * CHECK_INTERVAL + lease(layout) + heartbeat(layout) + ELECTION
 
-    # docs/protocol.md, "Resuming without a successor"
+    # The header of crates/core/src/election/resumption.rs
     if any(it.action.effect & (Effect.VOTING | Effect.RESTART) for it in steps):
         seconds += max(10 * lease(layout), 2 * ARBITER_LEASE if layout.arbiter else 0.0)
     if any(Effect.API in it.action.effect for it in steps):

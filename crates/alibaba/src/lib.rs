@@ -5,6 +5,8 @@
 //!      ├──────> read, preflight ───────────────────┘ └──> reply: classifies the response
 //!      └──────> background: region, credentials and warm connections, from `metadata`
 //! ```
+//!
+//! vipward polls for the end of each step of a move. The polling interval starts at 0.5 s and grows to 2 s.
 
 mod api;
 mod background;

@@ -1,5 +1,8 @@
 //! Keeps the IDs of groups and addresses stable across reloads. An ID is an index, so entries are only ever appended.
 //! A removed entry keeps its slot, and gets it back if it returns.
+//!
+//! A daemon tracks up to 255 groups and 255 addresses per group, including any that were removed since it started. If a
+//! reload exceeds a limit, restart the daemon with the old file, and then reload the new file.
 
 use vipward_core::{AddressId, GroupId};
 

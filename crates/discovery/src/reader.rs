@@ -1,4 +1,7 @@
 //! Reads configuration files within limits, and collects the findings of both parsers.
+//!
+//! Discovery stops after 20 s, 16 levels of includes, 50,000 files, 16 MiB in one file or 64 MiB in total, and reports
+//! that.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,13 @@
 //! Chooses the patterns of `[consistency]` for discovered files. Every input file must remain compared.
+//!
+//! The directory of the main configuration file is compared whole, if it is named `conf` or its path contains the
+//! software's name. Elsewhere, vipward compares the included files, password files, maps, ACL lists, HAProxy's error
+//! pages, and scripts that a directive names. A wildcard include also covers files that are added later.
+//!
+//! CA bundles and revocation lists that verify clients are compared wherever they are, unless the file is also a server
+//! certificate. nginx's `ssl_trusted_certificate` counts only with `ssl_verify_client` and without `ssl_stapling`.
+//! Those that verify backends are compared if they are world-readable and in the compared directory. `init` writes `!!`
+//! exemptions for up to eight directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,8 @@
 //! Reconstructs a process's environment from its systemd unit, because the daemon may not read it from `/proc`.
+//!
+//! Without root, HAProxy's variables are read from `Environment=` and the readable `EnvironmentFile=` files of its
+//! systemd unit. If a `bind` address still has an unknown variable, `status` shows a warning, and a check of that
+//! listener fails at `maxconn`.
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -10,7 +10,18 @@
 //!
 //! Only the first scan after a load depends on the clock: a file counts as unapplied if its inode changed after the
 //! load. Later scans compare contents with those remembered for that load, also across restarts of the daemon, so
-//! setting the clock, touching a file or restoring its content is not a change. `docs/consistency.md` lists the limits.
+//! setting the clock, touching a file or restoring its content is not a change. `docs/consistency.md` has more limits.
+//!
+//! If the pid file is missing, empty or stale, vipward warns, and stops checking whether the files are loaded. Until
+//! the pid file is valid, that node's configuration cannot become the new reference.
+//!
+//! An unreadable pid file counts as a configuration difference. If `/proc` hides the process (`hidepid`), vipward warns
+//! and ignores `applied`.
+//!
+//! The load balancer may have loaded its files while the daemon was not running, for example before vipward was
+//! installed. The daemon must then infer what was loaded from the files' change times (ctime). A file that is newer
+//! than the last reload counts as not loaded, even if its content is unchanged. A jump of the system clock can hide a
+//! change. A change within 10 ms of a reload is missed.
 
 use std::fs;
 use std::io::{self, Read as _};

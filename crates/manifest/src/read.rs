@@ -1,4 +1,6 @@
 //! Reads a file in chunks, to compute its normalised hash and detect private keys.
+//!
+//! Sockets, pipes and devices are never opened; only their type, mode and owner are compared.
 
 use std::fs::File;
 use std::io::{self, Read as _};

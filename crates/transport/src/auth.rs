@@ -1,4 +1,7 @@
 //! Cluster keys, and HMAC-SHA256 authentication of requests and responses.
+//!
+//! The signature covers the message's content, sender, recipient and sequence number, and an ID that changes whenever
+//! the sender restarts.
 
 use std::fmt;
 

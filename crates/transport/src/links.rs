@@ -1,4 +1,7 @@
 //! The set of links to all peers, and the choice of link for each heartbeat.
+//!
+//! A node sends each heartbeat on one link, and uses the links in turn. It copies a heartbeat to all links if no reply
+//! arrives within a few round trips, or if the previous heartbeat got no reply.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

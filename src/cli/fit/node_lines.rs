@@ -1,4 +1,7 @@
 //! Finds the lines of a load balancer's configuration that must differ between the nodes.
+//!
+//! In lines that listen on or connect from the node's first link address, such as `listen`, `bind`, `proxy_bind` and
+//! `source`, only that address may differ. HAProxy's `localpeer` is ignored.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,7 @@
 //! The keys `instance_id` and `network_interface_id`, which become stale when an instance is replaced.
+//!
+//! The nodes read their IDs from instance metadata, so `vipward.toml` has them only if `init` cannot read metadata, and
+//! either runs on a node or is given `--endpoint-url`.
 
 use std::time::Duration;
 

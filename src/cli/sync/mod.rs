@@ -9,6 +9,16 @@
 //!
 //! The command runs as root, and everything about the peer comes from the unprivileged daemon. Patterns and commands
 //! therefore come only from this node's own `vipward.toml` and its running load balancer. See docs/security.md.
+//!
+//! These rules hold even if the daemon is compromised:
+//!
+//! - `sync` creates no setuid or setgid file, and no link to a path outside the patterns.
+//! - A discovered program runs as the user of its process. `consistency.commands` run only in the daemon.
+//! - The sync that installs changed patterns and commands does not use them. A peer cannot set node-local keys.
+//! - Each file is fetched once. The diff is computed from the bytes that will be written, and escapes control
+//!   characters. A local edit after the diff cancels the sync.
+//! - The staging directories and rollback records belong to root, and `--recover` acts only on those records. Nothing
+//!   is read from the daemon's state directory.
 
 mod apply;
 mod balancer;

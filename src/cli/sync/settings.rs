@@ -1,4 +1,7 @@
 //! Derives this node's new `vipward.toml` from a peer's shared settings.
+//!
+//! A change needs separate consent if it concerns a hook, a check's `command` or `unit`, an address's `program`,
+//! `lvs.file`, or any key of `[consistency]` except `last_resort`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;

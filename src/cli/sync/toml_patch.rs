@@ -1,4 +1,6 @@
 //! Applies the difference between two sets of canonical settings to a TOML text, and leaves the rest as it is.
+//!
+//! An empty `[lvs]` table is neither added nor removed, because nodes do not compare it.
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Map, Value};

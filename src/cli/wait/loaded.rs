@@ -1,5 +1,9 @@
 //! The condition that the load balancer has loaded its files. A reload command succeeds even if nginx then rejects
 //! them, and such a node serves only until its next restart.
+//!
+//! Files that the load balancer does not read at a reload, such as nginx's password files, do not block `wait`. If such
+//! a file or a certificate has changed since the last reload, `sudo vipward wait` runs the load balancer's own test,
+//! which must pass.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

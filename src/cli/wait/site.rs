@@ -1,4 +1,7 @@
 //! The condition that this node's load balancer serves the probe's request. A standby has no clients that would notice.
+//!
+//! The request must not get 4xx locally while the VIP serves the page. If it cannot be made locally, as with a
+//! container or a listener only on the VIP, `wait` prints a note instead.
 
 use std::time::Duration;
 

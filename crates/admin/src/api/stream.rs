@@ -1,4 +1,9 @@
 //! An HTTP response body that streams journal lines.
+//!
+//! `/v1/events` streams the log to at most 32 readers; an open status page counts as one. Event IDs have the form
+//! `SEQ-BOOT` (a sequence number and the daemon's boot ID), and stay valid across restarts and log rotation. An idle
+//! stream gets a keepalive every 10 s. A reader that stops accepting data is disconnected after 10 s on TCP, or after
+//! 30 s on the admin socket.
 
 use std::convert::Infallible;
 use std::pin::Pin;

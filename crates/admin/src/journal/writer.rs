@@ -1,4 +1,7 @@
 //! The thread that appends to the journal file, and rotates and syncs it. It follows external rotation too.
+//!
+//! If the disk is slow, up to 4,096 events are queued. A `journal-gap` event counts any events that could not be
+//! written. The unwritten events still reach journald and the clients of `/v1/events`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};

@@ -1,4 +1,7 @@
 //! The background loops that execute queued arbiter calls and monitor the store.
+//!
+//! Each node tests conditional writes at startup, every hour and after errors. If the store ignores or does not
+//! implement a write condition, vipward stops using the arbiter's vote and raises `redundancy-lost`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Polls instance metadata (IMDS) for spot interruptions, rebalance recommendations and scheduled events.
+//!
+//! vipward polls for Spot notices every 5 s, and for other notices every minute.
 
 use std::sync::Arc;
 use std::time::Duration;

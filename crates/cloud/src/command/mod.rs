@@ -6,6 +6,9 @@
 //! ```
 //!
 //! The contract is in `docs/command.md`. Any failure that is not clearly a refusal has an unknown outcome.
+//!
+//! If the cloud rate-limits a preflight, a node that passed the previous one still passes. Likewise, one busy response
+//! (status 13) from `prove` does not fail the preflight, but two in a row do.
 
 mod contract_test;
 mod lock;

@@ -1,4 +1,11 @@
 //! Decides how long a node forwards the packets of the connections that its peers serve (rule: drain).
+//!
+//! A standby always copies packets of unknown connections to all its peers, so it is already forwarding when a
+//! switchover moves the traffic to it. A master stops forwarding to a peer when that peer reports no remaining
+//! connections, when the tunnel fails, when a blocked path has kept connections from continuing after a move, or when
+//! the `drain` time is over. The `drain` time runs only after a move, or while the peer is in maintenance or
+//! quarantine. The master reports when it stopped forwarding, and the peer destroys the sockets that have received no
+//! packet since then. Without the peer's daemon or the tunnel, an idle client is reset only at its next packet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,16 @@
 //! Finds the connections that are between requests, so that their clients can leave a failing node (rule: eviction).
 //!
 //! The traffic may be encrypted, so the only evidence is its direction, timing and volume.
+//!
+//! For a reset, the load balancer must have read everything and sent the last data, and one of these conditions must
+//! hold:
+//!
+//! - The connection has been idle for 2 s, and no outgoing connection has waited for a response since the client's last
+//!   data. That exception spares a request that was followed only by a TLS session ticket or an HTTP/2 control frame.
+//! - Two samples have each found a new request and its response. Traffic that is 256 times larger in one direction is a
+//!   download or an upload instead.
+//!
+//! A port without a listener is exempt, because its load balancer is stopping gracefully.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,6 +2,12 @@
 //!
 //! A failed check does not prove a hang: a load balancer that is stopping gracefully, or has reached its connection limit,
 //! still serves its established connections. The evidence therefore comes from the sockets.
+//!
+//! The last elected master counts as serving even while its daemon is down, because its kernel keeps forwarding the old
+//! connections.
+//!
+//! The sockets are destroyed one by one. Ending the drain instead would break working connections, and would not
+//! release a client whose request has been acknowledged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,6 +3,13 @@
 //! The rules act without the daemon. [`Bridge::plan`] only derives which of their expiring set elements to renew or
 //! remove, from the status of [`crate::Node`], the tunnel tests and the peers' reports. It takes no part in elections.
 //! `docs/protocol.md` describes the rules.
+//!
+//! A new connection goes to the elected master, or else to the highest-ranked peer that is eligible and healthy
+//! (rule: bridge). The receiving peer refuses the connection unless it considers itself eligible. Its own failing check
+//! is no reason to refuse, because the master might have served the connection. Each accepted connection renews the
+//! nftables entry that forwards to the peer, so forwarding continues without the daemon while connections keep
+//! arriving. On a healthy master, the bridge keeps no table of connections, so there is no table that a SYN flood could
+//! fill.
 
 mod activity;
 mod drain;

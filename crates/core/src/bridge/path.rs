@@ -1,4 +1,8 @@
 //! Schedules and judges the test connections that take a bridged client's path (rule: path test).
+//!
+//! A standby's tests prepare for a move: as the new master, the node does not drain a port whose outgoing packets are
+//! blocked. A test cannot show whether input rules admit established connections, so the serving node's kernel watches
+//! their packets, and resets a connection if none passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

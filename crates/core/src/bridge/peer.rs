@@ -1,4 +1,9 @@
 //! Tracks whether connections can pass between this node and a peer (rule: tunnel test).
+//!
+//! A node that has no route to a client cannot reply, even through the tunnel. If the route is still missing 500 ms
+//! after one of the client's packets, the node's kernel returns the following packets to the forwarding node, which
+//! resets the client. This requires no daemon on either node, and is not logged. If a running daemon loses its IPv4
+//! default route, all forwarding to its node ends.
 
 use std::collections::BTreeMap;
 

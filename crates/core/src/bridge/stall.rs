@@ -3,6 +3,17 @@
 //! The length of an accept queue is cheap to read, but a busy load balancer's queue can stay full while it accepts
 //! thousands of connections. A queue that does not shrink is therefore only a reason to list the connections in it. Two
 //! listings show whether the queue moves.
+//!
+//! The queues have moved between two listings if one of the longest-waiting connections has left, and more connections
+//! have arrived than the queues have grown by. Neither condition is enough alone: a reset connection leaves the listing
+//! too, and a working `reuseport` worker causes turnover beside a hung one.
+//!
+//! A suspected stall diverts new connections, but the node still reports itself as healthy. If the standby refuses such
+//! a connection, the refusal is dropped, so that the client tries again. A queue that has not moved since the check
+//! started fails the first run, because the stall may be old.
+//!
+//! A stall is partial if each occupied queue shares its address with an empty one (rule: hung worker). The node then
+//! keeps its idle connections, and a master without a healthy standby bridges to it rather than refuse connections.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The storage arbiter's state that all groups share.
+//!
+//! A node that has lost its state learns the highest term from a quorum (rule: lost disk). If the cluster has an
+//! arbiter, the node must also read the term from the arbiter's record, unless an operator has run `vipward bootstrap`.
 
 use std::time::Duration;
 

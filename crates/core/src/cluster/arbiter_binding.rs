@@ -3,6 +3,10 @@
 //!
 //! A change takes two steps. A node releases its former arbiter when its peer has the same new configuration. It binds
 //! itself to the new arbiter when the peer's release is on disk, so that restoring the peer's old file is safe too.
+//!
+//! Only a peer that is in every active voter list can confirm a location. Release 0.2.0 reports none, and confirms by
+//! having the same shared settings. A node also stops using its arbiter if its peer uses a different one. While the
+//! peer is unreachable, `vipward bootstrap` replaces the confirmation.
 
 use vipward_faults::fault;
 

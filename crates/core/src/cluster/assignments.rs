@@ -7,6 +7,12 @@
 //! A node without stored assignments, or with an older vipward version, does not ask first. Only the consistency check
 //! stops it, so the reference configuration must never have an address in one group while a node uses it in another.
 //!
+//! With an arbiter, a removed machine may still have the arbiter's vote for a group that the remaining nodes have
+//! deleted. To let that vote expire, an added address stays pending for 2 × `arbiter.lease` after a membership change
+//! or a daemon start. During that time, the `vipward.toml` that adds the address does not become the reference
+//! configuration (rule: safe reference). A removed machine stops using the arbiter when it reads the first group's
+//! record and finds that it is no longer listed.
+//!
 //! rule: confirmed address
 
 use std::collections::BTreeMap;

@@ -1,5 +1,16 @@
 //! Determines which load balancer has changed its configuration since two of them were last the same
 //! (rule: missed change).
+//!
+//! The history has these limits:
+//!
+//! - The comparison covers whole configurations. While two nodes differ, a further change counts as missed even if both
+//!   get it.
+//! - The history is unknown if either node has lost its state, or if the node cannot write its state after a clean
+//!   stop.
+//! - Without a master, a node has also missed a change if the reference changed, or an election took place, while it
+//!   was down.
+//! - The last master is not quarantined unless it has rebooted. A restart of the load balancer while the daemon is down
+//!   counts as a reboot.
 
 use vipward_faults::fault;
 

@@ -3,6 +3,15 @@
 //! "The master" is the current or last master of the first group. Each load balancer classifies itself with
 //! [`classify`], and reports the result in its heartbeats. Nodes may have seen different versions of a dead master's
 //! files, so they could block each other's elections if each classified its peers.
+//!
+//! A node is the same if it has the files that the master has on disk, and has loaded those files, the master's loaded
+//! version, or a version that the master had on disk in between. A node's loaded version is known only if a scan since
+//! the last reload found every file loaded. Otherwise, it is represented by the list of unloaded files. The loaded
+//! version does not cover `vipward.toml`, which is reloaded separately.
+//!
+//! Each load balancer stores the master's last known digests. It discards the digest of the master's files when there
+//! is a newer reference or election, or while the master has pending addresses that are not pending on this node too.
+//! Without that digest, a node is the same if it has the reference configuration.
 
 use vipward_faults::fault;
 

@@ -3,6 +3,38 @@
 //!
 //! One peer's report is not enough: that peer may have been removed without learning of it, and together with
 //! the joining node it would form a quorum of an obsolete membership.
+//!
+//! Without an arbiter, a joining node accepts the membership that its peers report in any of these cases:
+//!
+//! - A majority of every active voter list reports the membership, not counting the joining node. A membership change
+//!   leaves at most half of a list's voters unaware of the change, so any majority includes a voter that would know of
+//!   a newer membership.
+//! - Every other node reports that its `vipward.toml` has the same node list, and at least one has stored that list as
+//!   its membership. If a membership change that adds the joining node is in progress, reports from half of the voters
+//!   are enough. In both cases, there must be no sign of a different cluster:
+//!   - No joining node has received a heartbeat from an unlisted machine in the last 10 s, or the last ten leases if
+//!     that is longer. Heartbeats from the voter that the change removes are ignored, because that voter cannot form a
+//!     quorum alone.
+//!   - No node has been rejected as a non-member by a peer that has since lost its state. The rejection shows that the
+//!     peer may have belonged to a different cluster, which the peer itself no longer knows. Nodes store such
+//!     rejections on disk, so that this evidence survives a restart.
+//!   - The cloud shows no VIP on an unlisted machine.
+//! - The peer that reports the membership has just bootstrapped the cluster. Until the next election, the joining node
+//!   needs no confirmation from other peers. However, a node that has restarted since the bootstrap does need
+//!   confirmation, because it may have taken part in a later membership change and then lost its state.
+//!
+//! With an arbiter, a joining node accepts a membership only if all of these conditions hold:
+//!
+//! - The node has read every group's arbiter record, and no record's voter list differs from the node's `vipward.toml`.
+//!   While a peer reports a membership, a record with a list that is not part of that membership is ignored as
+//!   obsolete, unless it is the first group's.
+//! - Each arbiter record that lists the joining node has been rewritten since the node first read it, if necessary by
+//!   the node itself. Rewriting changes the record's version, so the storage refuses any delayed write from an earlier
+//!   run of the node's daemon.
+//! - The node receives no heartbeats from machines outside its `vipward.toml`. This condition is waived if both the
+//!   first group's arbiter record and a peer confirm the node's voter list.
+//!
+//! While the arbiter's storage is unreachable, a node can join only if an operator runs `vipward bootstrap`.
 
 use vipward_faults::fault;
 

@@ -3,6 +3,9 @@
 //!
 //! A restarted node has forgotten which leases it granted, so it does not vote until the longest must have expired.
 //! Each lease's length is remembered until that lease has expired, and for at most twice the longest lease.
+//!
+//! Load balancers announce their lease in advance, and a voter with an unwritable disk announces its limit, so the
+//! status shows a failover that would be blocked (rule: failing disk).
 
 use std::time::Duration;
 

@@ -3,6 +3,12 @@
 //! [`Evidence`] records what other machines have revealed, and is read only through [`Shared::other_cluster`]. A
 //! *foreign* node is one that was last known to belong to such a cluster. Bootstrapping also consults the cloud and
 //! the arbiter (`node/bootstrap.rs`).
+//!
+//! Machines with an obsolete node list can go undetected. A second cluster forms only if all of these conditions hold:
+//! - Every machine in the old list either missed the membership change, or has since lost its state and restarted with
+//!   the old `vipward.toml`.
+//! - The current cluster does not send heartbeats to any machine in the old list.
+//! - No cloud API shows a VIP on a machine outside the old list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

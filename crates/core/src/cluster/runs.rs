@@ -2,6 +2,14 @@
 //!
 //! When a shared backend fails or recovers, the nodes notice that at different moments. In between, one of them
 //! passes while the other fails.
+//!
+//! A failure is the node's own if all of these conditions hold:
+//!
+//! - The node's runs have failed for at least 2 s and `fall` times, and the peer has passed a run that began after
+//!   that.
+//! - The peer has passed every run for 30 s, or since 2 s before the node's first failure. A failure counts as the
+//!   first only after 30 s without one, so lasting random errors move nothing.
+//! - The peer passes every comparative check that the node passes.
 
 use std::time::Duration;
 

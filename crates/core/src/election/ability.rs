@@ -3,6 +3,15 @@
 //! A node that can serve fewer VIPs than an electable peer counts as unhealthy, so it resigns or starts no election.
 //! LVS services decide between directors that can serve equally many VIPs (rule: forwarding).
 //! Refused claims and kernel changes are visible only to the master, which remembers them after it has resigned.
+//!
+//! A node cannot serve a VIP while one of these checks fails for that VIP:
+//!
+//! - `vip-interface` fails if the VIP's interface is missing or has no carrier, or if the daemon lacks the permission
+//!   to add addresses. A missing default route also fails the check, but only if the host had one earlier or a peer has
+//!   one. Standbys run this check too.
+//! - `vip-kernel` fails if, for a full lease period, the kernel has refused to add the VIP or its nftables rule.
+//! - `vip-claim` fails in three cases: the claim has failed five times; the cloud has denied permission for it once; or
+//!   the master's reads are failing and a standby reports that the master has lost the VIP (rule: disputed claim).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

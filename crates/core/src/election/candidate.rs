@@ -1,4 +1,8 @@
 //! Candidates and voters of one group.
+//!
+//! A voter that denies its vote reports when it will be free to vote, and the candidate retries as soon as enough
+//! voters are free. If the only problem was too low a term, the candidate retries immediately. A long random delay is
+//! used only when simultaneous candidates have split the vote.
 
 use std::time::Duration;
 

@@ -1,4 +1,17 @@
 //! When a node starts an election: the order of candidates, and the conditions that it waits for.
+//!
+//! Nodes are ranked by five criteria, most important first:
+//!
+//! 1. The node is in sync (rule: configuration class) and passes its preflight.
+//! 2. It is not on probation.
+//! 3. It passes its preflight, and its host is neither degraded nor scheduled for an interruption. The preflight counts
+//!    again here in order to rank nodes that are not in sync.
+//! 4. It has the higher effective priority, which is its configured priority minus the weights of its failing checks.
+//! 5. The node's name breaks a tie.
+//!
+//! A node's election delay (skew) is `(256 - priority)/256 * H`, plus `H/16` for each higher-ranked node, where `H` is
+//! the heartbeat interval. After the master has crashed or resigned, a node waits only `H/4` for each higher-ranked
+//! node.
 
 use std::time::Duration;
 

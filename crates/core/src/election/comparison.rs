@@ -2,6 +2,9 @@
 //!
 //! There is no separate election path: such a node counts as unhealthy, like one that can serve fewer VIPs
 //! (rule: ability).
+//!
+//! Overload follows the VIPs, so for an hour after a move for this reason, a master only raises `not-serving`. All
+//! nodes repeat that deadline in their heartbeats, but none stores it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,15 @@
 //!
 //! The master waits up to one heartbeat interval for all reachable voters, because its new incarnation cannot vote
 //! at first and needs their votes.
+//!
+//! The stopping daemon queries systemd over D-Bus to distinguish a shutdown from a restart. Without a reply in 500 ms,
+//! it assumes a shutdown.
+//!
+//! A master that restarts with a changed configuration gives up its role if a standby still has the previous
+//! configuration.
+//!
+//! Only a running daemon can remove VIPs from interfaces. With `on_isolation = "release"`, a master that has a VIP on
+//! an interface therefore switches over instead.
 
 use std::time::Duration;
 

@@ -1,5 +1,11 @@
 //! Remembers failed attempts to move a group, so that the next attempt waits or uses a different standby
 //! (rule: move backoff).
+//!
+//! A failed failback is retried after one lease period, or after `preempt_delay` if that is longer. The pause doubles
+//! with each further failure, up to 60 s. Among the standbys that serve a move's purpose, the master prefers one that
+//! answers its heartbeats, and then the one with the fewest failed moves. It forgets a standby's failures an hour after
+//! the last one. An automatic move that fails again for the same reason is not logged again; `vipward status` on the
+//! master shows the reason and the number of attempts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

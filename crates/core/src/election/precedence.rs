@@ -5,6 +5,10 @@
 //! 3. A planned move or a graceful restart is due.
 //!
 //! A reason never waits for a lower one, and a lower one does not start while a higher one applies.
+//!
+//! A switchover that a failover overtakes still succeeds if its target takes over. If the master has already resigned
+//! in favour of a successor that is then not elected, the failover is at most one lease period late. While flap damping
+//! delays a failover, an operator can still switch over.
 
 use vipward_faults::fault;
 

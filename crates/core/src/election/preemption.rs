@@ -1,4 +1,15 @@
 //! Decides when a master returns a group to a higher-priority node. The move itself is an ordinary switchover.
+//!
+//! With `preempt`, a master switches over to a higher-priority node once that node has been a valid switchover target
+//! (rule: handover) continuously for `preempt_delay`, and for at least one heartbeat interval. The delay does not start
+//! until the master has finished claiming the VIPs. The delay restarts if no heartbeat arrives from the target for more
+//! than two heartbeat intervals.
+//!
+//! With an arbiter, the master also waits until neither node is in its voting delay. The election would otherwise need
+//! the storage, and the group would have no master until the storage had responded.
+//!
+//! With LVS, the master waits up to ten minutes longer if the move would break connections. Connections would break
+//! while the target has not synchronized the connection table, or lacks the required settings.
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};

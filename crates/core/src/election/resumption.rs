@@ -3,6 +3,27 @@
 //! A failing check does not prove that clients are unserved, but a group that releases its VIPs is certainly down
 //! without a master. The last master therefore resumes (rule: last master). A standby that the master cannot observe
 //! gets one chance to take over first, and must ask for any further one (rule: failed resignation).
+//!
+//! The last master may be elected although its fatal checks have not passed. It needs a working interface, and must be
+//! neither quarantined nor in maintenance. Each node stores the last term that it won, so the rule also applies after a
+//! restart. Other VIPs stay on the last master without an election.
+//!
+//! After a resignation, the former master waits as long as an unreachable standby would need to take over:
+//!
+//! - With a witness, it waits ten leases.
+//! - With an arbiter, it waits until the record has been free for one lease, one heartbeat interval, a fifth of
+//!   `arbiter.lease`, and three times the duration of its own last storage request. With the default timing and fast
+//!   storage, that is about 2 s. If the standby has asked for the role, the wait is twice `arbiter.lease` or ten
+//!   leases, whichever is longer.
+//!
+//! A partitioned standby asks by trying to start an election, which raises the highest known term. A witness reports
+//! that term in its heartbeats. With an arbiter, the resumed master sets `yields` in the record. The standby clears
+//! that flag and raises the record's term, but leaves the holder unchanged. That write must fall between two of the
+//! master's renewals, so with very slow storage it can take several attempts. A standby that runs 0.2.0 ignores the
+//! flag, and takes over only when the partition ends.
+//!
+//! A standby cannot ask while a firewall blocks the heartbeats of a peer that still answers, or while a membership
+//! change is unfinished.
 
 use std::time::Duration;
 

@@ -1,6 +1,10 @@
 //! Who can replace a master, and when a master that cannot serve resigns (rule: takeover).
 //!
 //! Decisions, `status`, `explain` and drill preconditions all use [`Group::obstacle`].
+//!
+//! A resignation may have to wait, for example for an eligible standby, and the load balancer may recover in the
+//! meantime. Before a delayed resignation, the master therefore runs its checks again, and allows up to one lease
+//! period for the result.
 
 use std::borrow::Cow;
 use std::time::Duration;

@@ -1,6 +1,14 @@
 //! Failover from a master whose priority a failing check has lowered (rule: weighted failover).
 //!
 //! Unlike a failback, this move ignores `preempt_delay`, probation, drills and the hourly limit on moves.
+//!
+//! With `preempt`, such a master resigns in favour of a better standby. That standby must have a higher effective
+//! priority (configured priority minus the weights of failing checks), a smaller total weight of failing checks, and no
+//! more failing LVS services than the master. The standby must also be electable, pass its preflight, and run on a host
+//! that is neither degraded nor scheduled for an interruption. A standby in sync is preferred. While such a failover is
+//! due but blocked, `status` reports `AT RISK`. On a standby, a check that has not passed yet counts as failing.
+//!
+//! If the standby sends heartbeats but does not answer the master, the master resigns in its favour anyway.
 
 use vipward_faults::fault;
 

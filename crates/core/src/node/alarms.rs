@@ -1,5 +1,11 @@
 //! Cluster-level alarms: whether clients are served, a standby is available and peers are reachable. Evaluated with
 //! each round of heartbeats.
+//!
+//! Failing claims raise `claim-failing`. If the API is unreachable, `not-serving` is raised instead. The master must
+//! look up the VIP's owner before it retries, so it never reaches three failed claims.
+//!
+//! `no-standby` is raised after two leases, but never in a group with one load balancer. `not-serving` has the same
+//! delay if a fatal or built-in check fails on the node that has the VIP.
 
 use std::time::Duration;
 

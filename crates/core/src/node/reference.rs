@@ -1,5 +1,8 @@
 //! Sets, learns and discards the reference configuration and operators' overrides of the consistency check
 //! (rule: reference).
+//!
+//! A node that loses its disk learns the reference from a quorum. If a majority of the nodes lose their disks, the
+//! cluster starts without a reference, like a new cluster.
 
 use super::Node;
 use crate::protocol::types::Term;

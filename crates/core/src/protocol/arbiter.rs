@@ -4,6 +4,9 @@
 //!
 //! The arbiter is one record per group in S3 or `DynamoDB`, changed only by conditional writes. While the load
 //! balancers can reach each other, the arbiter votes for neither and is not accessed.
+//!
+//! The record does not store the result of `vipward admit`. If that command runs while the peer is unreachable, only
+//! the local node stores the admission.
 
 use std::sync::Arc;
 use std::time::Duration;

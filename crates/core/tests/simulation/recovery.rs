@@ -1,4 +1,9 @@
 //! The time within which service must recover (invariant I10). Each class of fault that is present adds to it.
+//!
+//! The bound is counted from the last fault, and covers an election and a claim. For `command` and Alibaba Cloud VIPs,
+//! one call may take `move_timeout` for each address in its queue. A machine outside the cluster may retake an IPv6 VIP
+//! between the release and the claim, which the master at first mistakes for a slow release
+//! (rule: release propagation).
 
 use crate::clock::{Nanos, SEC};
 use crate::cloud::Owner;

@@ -1,4 +1,6 @@
 //! The command check: passes if the program exits with status 0. A failure includes its last line of stderr.
+//!
+//! When the command exits, any remaining child processes are killed.
 
 use std::io;
 use std::path::Path;

@@ -2,6 +2,9 @@
 //!
 //! An event (a pidfd becomes readable, or systemd sends a signal) only triggers an extra run of the check. Reloads and
 //! binary upgrades cause events too, and that run then finds the service alive.
+//!
+//! A `process` check passes until the last worker has exited, whereas a unit is down from the beginning of a graceful
+//! stop.
 
 use std::future::pending;
 use std::time::Duration;

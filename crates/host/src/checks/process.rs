@@ -2,6 +2,8 @@
 //!
 //! With `hidepid`, `/proc` omits the processes of other users. The check then uses the pid file, and without one it
 //! passes, because a process that cannot be observed has not failed.
+//!
+//! An unrelated process of the same name, for example in a container, keeps the check passing.
 
 use std::collections::BTreeSet;
 use std::future::pending;

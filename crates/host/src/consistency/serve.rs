@@ -1,4 +1,7 @@
 //! Serves the content of this node's manifest entries to authorised peers.
+//!
+//! The list of entries that a node sends to a peer is limited to 20,000 entries and 8 MiB. Fetching this list or a file
+//! times out after 30 s.
 
 use std::sync::Arc;
 use std::time::Duration;

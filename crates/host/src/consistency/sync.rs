@@ -1,4 +1,7 @@
 //! What the consistency check provides to `vipward sync`, which repairs this node from a separate process.
+//!
+//! A daemon that starts during a sync stays in the state `joining` until the sync has ended. If a sync is neither
+//! committed nor rolled back, the daemon resumes after 10 minutes.
 
 use std::path::PathBuf;
 use std::sync::Arc;

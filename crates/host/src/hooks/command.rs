@@ -1,4 +1,7 @@
 //! Runs one hook command with a timeout.
+//!
+//! At the timeout, the process group gets SIGTERM, and SIGKILL 2 s later. If a command finishes in time, its background
+//! processes keep running.
 
 use std::time::Duration;
 

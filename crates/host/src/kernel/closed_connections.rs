@@ -2,6 +2,10 @@
 //!
 //! A client may have reused the port of such a connection with the previous master. The kernel, or a stateful firewall,
 //! would mistake that client's packets for late ones of the closed connection, and send no reset.
+//!
+//! Linux remembers a closed connection for one minute, and a stateful firewall for two. Open connections are not
+//! affected: a master that was partitioned may still have one from the same port, and the client then waits at least
+//! until the load balancer closes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,6 +1,9 @@
 //! Closes the sockets that remain on an announced VIP after it has moved (rule: dead sockets).
 //!
 //! No packet reaches them any more, so the load balancer would count them against its connection limit until they time out.
+//!
+//! Connections are kept while there is no successor, while the VIP is on any local interface, and on an LVS real
+//! server.
 
 use std::collections::BTreeMap;
 use std::io;

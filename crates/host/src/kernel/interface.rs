@@ -1,4 +1,7 @@
 //! Selects the interface for an address.
+//!
+//! To allow for network reconfiguration, an announced VIP's interface may lose the node's own IP address for up to two
+//! seconds without causing a failover.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,9 @@
 //! Records the VIPs that vipward has put on this host's interfaces. The next daemon restores the cloud VIPs after a
 //! reboot, and removes the VIPs that left the configuration while no daemon was running.
+//!
+//! After a reboot, the cloud may still send a VIP's traffic to the node. Unless the group has
+//! `on_isolation = "release"`, the daemon therefore adds the node's former VIPs to the kernel again, without announcing
+//! them. It keeps each VIP until the cloud sends its traffic elsewhere.
 
 use std::collections::BTreeSet;
 use std::io;

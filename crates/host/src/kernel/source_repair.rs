@@ -2,6 +2,14 @@
 //!
 //! In their form, the VIP can become the source of the host's own connections, which break when the VIP moves. A tentative
 //! IPv6 VIP also receives no traffic.
+//!
+//! For IPv6, vipward marks the VIP as deprecated on the interface, so that Linux does not choose it as the source of
+//! outgoing connections. vipward does this even if DHCPv6 or netplan added the VIP to the interface.
+//!
+//! vipward adds an IPv4 VIP as a `/32` with host scope, and converts a secondary or routed VIP that cloud-init or
+//! netplan has added in a form that Linux could choose. It never converts the node's only address in a subnet. If the
+//! VIP precedes the node's own address, the conversion requires the sysctl `promote_secondaries`, which systemd
+//! enables; the log warns if it is off.
 
 use std::io;
 

@@ -2,6 +2,8 @@
 //!
 //! The VIP keeps the interface's routes in place, but the kernel may not choose it as a source. Such an attempt gets the source
 //! address 0.0.0.0, and hangs even after the node's own address has returned. Without the VIP, it would have failed at once.
+//!
+//! Aborting requires a kernel with `CONFIG_INET_DIAG_DESTROY`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,10 @@
 //! Determines which services this director can forward, for the comparison with its peers (rule: forwarding). Pure.
+//!
+//! For services that vipward does not manage, a real server is usable if its weight is positive. If an unmanaged
+//! service has no usable server, the health status is `DOWN` immediately. The same applies if a service listed in
+//! `lvs.file` is missing from the kernel. In both cases, the failover waits 30 s, because the program that manages the
+//! service may be updating one director after the other. Only a completely empty LVS table causes a failover without
+//! this wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -9,6 +9,11 @@
 //!
 //! This module makes no decisions and is not on the failover path. The core may move a group because of a report, but
 //! only if the successor's own readings allow it.
+//!
+//! A degraded master asks the best standby to take over. The standby refuses if its reading of the affected signal
+//! exceeds 70 % of the master's (63 % memory use, if the master is at 90 %). It also refuses if any of its other
+//! signals would cause a switchover. For the `backends` signal, the standby must reach at least 1.5 times as many
+//! backends as the master. A standby that collects no signals is never chosen.
 
 mod collectors;
 mod evaluator;

@@ -1,4 +1,11 @@
 //! Fills in the rule templates, the `.nft` files of this directory, as input for `nft`.
+//!
+//! A client's packet never enters the tunnel twice, so packets cannot loop. Inside the tunnel, an alias from
+//! `240.0.0.0/5` or `100::/64` replaces the VIP. The alias protects connections if a node's rules are flushed: that
+//! node's kernel does not own the alias, so it does not answer tunnelled packets with a TCP reset.
+//!
+//! The tunnel's port accepts only packets with a peer's address and a privileged source port. The client packet inside
+//! must be addressed to one of the service's ports.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

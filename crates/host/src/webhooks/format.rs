@@ -1,4 +1,7 @@
 //! The request bodies, responses and rate limits of the webhook formats.
+//!
+//! Slack and DingTalk messages are plain text. To prevent mentions and links, vipward writes `@` as `[@]` and `://` as
+//! `[://]`.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

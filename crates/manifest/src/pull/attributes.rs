@@ -1,5 +1,8 @@
 //! The ACL and other extended attributes of a pulled file. They are not transmitted, so a file gets those that it
 //! would have if it had been written in place.
+//!
+//! The checksums `security.ima` and `security.evm` are not kept. An automatic repair also loses `trusted.*` attributes,
+//! which it cannot see.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,4 +1,6 @@
 //! Plans the file changes that bring this node in sync with the master, or explains why a pull cannot.
+//!
+//! A sync does not replace a directory with a file, or a file with a directory.
 
 use std::fmt;
 use std::path::Path;

@@ -1,4 +1,8 @@
 //! Connects to a server that has several addresses, of which some may be unreachable.
+//!
+//! An address can fail while it is in use. A call on an open connection to that address must time out before vipward
+//! connects to a different address. vipward does not avoid an address that accepts TCP connections but fails to answer
+//! requests.
 
 use std::io;
 use std::net::SocketAddr;

@@ -12,6 +12,10 @@
 //!
 //! The check inspects the connection that carried the last call, because a proxy, an endpoint in a VPC with public
 //! ranges, and IPv6 are all independent routes.
+//!
+//! If a claim would displace the public IP through which the node reaches the API, the preflight fails. If it would
+//! displace the node's own Elastic IP that API calls do not use, the preflight warns. In both cases, the first claim of
+//! a new VIP waits. Displacing an auto-assigned IP that API calls do not use has no effect.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,5 +1,9 @@
 //! The cloud API calls that move a VIP to the master: sends them only under a lease that a quorum has confirmed, and
 //! records their results.
+//!
+//! A claim is fenced if `claim = "fenced"` is set, the cloud cannot reassign the VIP in one call, an earlier call had
+//! an unknown outcome, or the cloud reported an operation in progress (rule: fenced claim). Routes have no conditional
+//! calls.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Lets a standby warn the master that a VIP has moved away. A master without cloud API access cannot detect that
 //! itself (rule: disputed claim).
+//!
+//! The standby needs two reads that are 2 s apart, and at least 15 s after the master's claim.
 
 use std::collections::BTreeSet;
 

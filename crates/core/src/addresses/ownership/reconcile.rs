@@ -1,5 +1,18 @@
 //! The reconciliation loop: reads ownership, evaluates the results, and makes rate-limited repairs.
 //!
+//! In four cases, the master cannot tell whether a read is stale, and reclaims the VIP only if a second read agrees 2 s
+//! later:
+//!
+//! 1. The cloud has no IDs that distinguish an old association from a new one.
+//! 2. The read shows an association that appeared while the master's claim was in progress, and so could be older or
+//!    newer than the claim.
+//! 3. The claim completed less than 2 s ago, and no read has verified it yet.
+//! 4. The read shows the VIP as unassigned, as it was before the claim.
+//!
+//! Some APIs do not show operations in progress, so an earlier request can move the VIP without warning. To detect
+//! this, the master runs `observe` every 2 s for each two-step VIP. It does so for one `move_timeout` after its
+//! election and after each claim.
+//!
 //! rule: reconciliation
 
 use std::sync::Arc;

@@ -1,4 +1,15 @@
 //! Measures the stages of a failover on the new master, and reports the failover as complete or incomplete.
+//!
+//! Reports have these limits:
+//!
+//! - If a delayed API call moves a VIP to a former master, the former master reports an incomplete failover. The former
+//!   master cannot report the move if the API's response is lost and the VIP moves away again before any API read shows
+//!   the move.
+//! - If the new master dies before it has sent its report, that report is lost. The report of the next failover names
+//!   the dead node as the previous master.
+//! - A former master that missed its replacement's election identifies that node from the arbiter record, or from the
+//!   VIPs' owner in the cloud. It cannot report its return if neither shows the replacement, for example if the VIPs
+//!   are announced and the replacement was stopped cleanly.
 
 use std::time::Duration;
 

@@ -24,6 +24,11 @@
 //! its ARP and neighbour discovery packets are dropped. Its own LVS must not balance the master's packets a second
 //! time, which could send them back. LVS ignores unknown protocols, so one bit of the protocol number is inverted
 //! while they pass it.
+//!
+//! The fence also covers traffic that is forwarded with DNAT. vipward blocks that traffic only while the VIP is on the
+//! node's interface. After the VIP is removed, a neighbour with a stale ARP entry can still send packets to that node.
+//! The former master forwards these packets if they belong to a tracked connection or match a DNAT rule that names the
+//! VIP.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

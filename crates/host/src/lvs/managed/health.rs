@@ -1,4 +1,7 @@
 //! Derives a real server's health from the results of its checks. Pure.
+//!
+//! If a check cannot run, for example because the daemon has no free file descriptors, the server keeps its current
+//! state.
 
 /// The health of a real server, or of one of its checks.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
