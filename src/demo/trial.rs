@@ -14,7 +14,8 @@ use super::lab::{HOST_NAMES, Lab};
 use super::rejoin::RejoinResult;
 
 /// A fault to inject into the master.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Fault {
     /// SIGKILL to its process group.
     Crash,
@@ -33,14 +34,7 @@ pub enum Fault {
 impl Fault {
     /// Returns the name of the fault, as used in the output.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Crash => "crash",
-            Self::Freeze => "freeze",
-            Self::Partition => "partition",
-            Self::Stop => "stop",
-            Self::Switchover => "switchover",
-            Self::Rejoin => "rejoin",
-        }
+        self.into()
     }
 }
 

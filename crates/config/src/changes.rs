@@ -9,7 +9,8 @@ use super::problem::join;
 use super::typed::Config;
 
 /// How a key differs from an earlier configuration.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum KeyChange {
     /// Only the new configuration has the key.
     Added,
@@ -23,11 +24,7 @@ impl KeyChange {
     /// The name used in JSON and in messages.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Added => "added",
-            Self::Removed => "removed",
-            Self::Changed => "changed",
-        }
+        self.into()
     }
 }
 

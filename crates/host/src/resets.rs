@@ -19,7 +19,8 @@ pub struct Reset {
 }
 
 /// Why connections were reset.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ResetReason {
     /// The `drain` time is over.
     DrainOver,
@@ -39,14 +40,7 @@ impl ResetReason {
     /// The name in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::DrainOver => "drain-over",
-            Self::TunnelFailed => "tunnel-failed",
-            Self::NotForwarded => "not-forwarded",
-            Self::Hung => "hung",
-            Self::CheckFailed => "check-failed",
-            Self::VipMoved => "vip-moved",
-        }
+        self.into()
     }
 }
 

@@ -17,7 +17,8 @@ use crate::tuning::{HeartbeatStats, HeartbeatTracker};
 const MAX_LINKS: u8 = 8;
 
 /// Why a request or response was rejected. Rejected messages are counted but not applied.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Rejection {
     /// The MAC matches none of the cluster keys.
     BadMac,
@@ -53,16 +54,7 @@ impl Rejection {
     /// The reason's label value in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::BadMac => "bad-mac",
-            Self::Replay => "replay",
-            Self::Stranger => "stranger",
-            Self::WrongCluster => "wrong-cluster",
-            Self::Oversized => "oversized",
-            Self::Malformed => "malformed",
-            Self::Version => "version",
-            Self::Tls => "tls",
-        }
+        self.into()
     }
 }
 

@@ -6,7 +6,8 @@ use crate::protocol::input::ProblemSource;
 use crate::protocol::types::{AddressId, GroupId, NodeId};
 
 /// The kind of an alarm, with the group, address or node that the alarm is about.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum AlarmName {
     /// There is no quorum, so no failover is possible.
     NoMajority(GroupId),
@@ -112,7 +113,8 @@ pub enum AlarmName {
 }
 
 /// The urgency of an alarm. Sorts most urgent first.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Severity {
     /// Needs attention immediately: clients are not served, or a failover would fail.
     Page,
@@ -129,11 +131,7 @@ impl Severity {
     /// The name used in JSON documents, metrics and hooks.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Page => "page",
-            Self::Ticket => "ticket",
-            Self::Note => "note",
-        }
+        self.into()
     }
 }
 
@@ -345,56 +343,6 @@ impl AlarmName {
     /// The name used in the status, the event log and metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::NoMajority(_) => "no-majority",
-            Self::RedundancyLost => "redundancy-lost",
-            Self::Preflight => "preflight",
-            Self::ClaimFailing(..) => "claim-failing",
-            Self::AddressFight(..) => "address-fight",
-            Self::AddressConflict => "address-conflict",
-            Self::AddressTaken(..) => "address-taken",
-            Self::KernelAddress(..) => "kernel-address",
-            Self::MovesExhausted(_) => "moves-exhausted",
-            Self::StateNotWritable => "state-not-writable",
-            Self::ConfigDrift(_) => "config-drift",
-            Self::Quarantined => "quarantined",
-            Self::NoCandidate(_) => "no-candidate",
-            Self::PullFailed => "pull-failed",
-            Self::ConfigPulled => "config-pulled",
-            Self::ConfigUnapplied => "config-unapplied",
-            Self::ConfigUnreadable => "config-unreadable",
-            Self::DuplicateNode(_) => "duplicate-node",
-            Self::ImplausibleNode(_) => "implausible-node",
-            Self::Certificate => "certificate",
-            Self::ServiceCertificate => "service-certificate",
-            Self::CheckTarget => "check-target",
-            Self::CheckBlind => "check-blind",
-            Self::FirewallLock => "firewall-lock",
-            Self::HookFailed => "hook-failed",
-            Self::VipUnreachable(_) => "vip-unreachable",
-            Self::ProbeUnanswered(_) => "probe-unanswered",
-            Self::AddressPending => "address-pending",
-            Self::ArbiterSlow => "arbiter-slow",
-            Self::VotersChanging => "voters-changing",
-            Self::Unlisted => "unlisted",
-            Self::NotServing(_) => "not-serving",
-            Self::NoStandby(..) => "no-standby",
-            Self::Refused(_) => "refused",
-            Self::ReloadRefused => "reload-refused",
-            Self::Clock(_) => "clock",
-            Self::LinkDown(_) => "link-down",
-            Self::LinkAddress => "link-address",
-            Self::AdminCrowded => "admin-crowded",
-            Self::Lvs => "lvs",
-            Self::Seamless => "seamless",
-            Self::CrashLoop => "crash-loop",
-            Self::InstanceEvent(_) => "instance-event",
-            Self::Declining(_) => "declining",
-            Self::Capacity => "capacity",
-            Self::LvsServers => "lvs-servers",
-            Self::LvsTooFew => "lvs-too-few",
-            Self::LvsTable => "lvs-table",
-            Self::LvsDisagreement => "lvs-disagreement",
-        }
+        self.into()
     }
 }

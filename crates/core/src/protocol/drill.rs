@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::protocol::types::{Digest, NodeId};
 
 /// The fault that a drill injects on a node.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum DrillKind {
     /// The target node hands its master role over to a standby.
     Switchover,
@@ -38,15 +39,7 @@ impl DrillKind {
     /// The name used on the command line, in reports and in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Switchover => "switchover",
-            Self::Crash => "crash",
-            Self::Silence => "silence",
-            Self::Balancer => "balancer",
-            Self::Link => "link",
-            Self::Api => "api",
-            Self::Busy => "busy",
-        }
+        self.into()
     }
 
     /// The kind with the given name.
@@ -98,7 +91,8 @@ pub struct DrillEnd {
 }
 
 /// The overall outcome of a drill.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum DrillVerdict {
     /// The cluster reacted to the injected fault exactly as expected.
     Passed,
@@ -117,12 +111,7 @@ impl DrillVerdict {
     /// The name used in reports and metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Passed => "passed",
-            Self::Failed => "failed",
-            Self::Refused => "refused",
-            Self::Inconclusive => "inconclusive",
-        }
+        self.into()
     }
 
     /// The outcome with the given name.

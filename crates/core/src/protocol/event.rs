@@ -275,7 +275,8 @@ pub enum EventKind {
 }
 
 /// A node's role in a group, as shown in the status and the event log.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum RoleName {
     /// The master, with a valid lease.
     Master,
@@ -297,18 +298,13 @@ impl RoleName {
     /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Master => "master",
-            Self::Backup => "backup",
-            Self::Candidate => "candidate",
-            Self::Holding => "holding",
-            Self::None => "none",
-        }
+        self.into()
     }
 }
 
 /// The ownership state of an address, as shown in the status and the event log.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum OwnershipName {
     /// This node owns the address.
     Owned,
@@ -322,16 +318,13 @@ impl OwnershipName {
     /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Owned => "owned",
-            Self::NotOwned => "not-owned",
-            Self::Unknown => "unknown",
-        }
+        self.into()
     }
 }
 
 /// A health check's state, which changes only after `rise` consecutive successes or `fall` consecutive failures.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum CheckState {
     /// The check passes.
     Passing,
@@ -345,10 +338,6 @@ impl CheckState {
     /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Passing => "passing",
-            Self::Failing => "failing",
-            Self::Unknown => "unknown",
-        }
+        self.into()
     }
 }

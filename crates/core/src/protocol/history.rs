@@ -58,7 +58,8 @@ pub struct ChangeHistory {
 }
 
 /// Which of a load balancer and the master has changed its configuration since their [`Base`].
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ChangedSide {
     /// Only the load balancer, which therefore has the newer files.
     Node,
@@ -72,11 +73,7 @@ impl ChangedSide {
     /// The name used in heartbeats and JSON documents.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Master => "master",
-            Self::Both => "both",
-        }
+        self.into()
     }
 
     /// The inverse of [`Self::as_str`].

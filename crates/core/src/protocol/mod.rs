@@ -13,6 +13,7 @@ pub(crate) mod event;
 pub(crate) mod history;
 pub(crate) mod input;
 pub(crate) mod message;
+mod names;
 pub(crate) mod output;
 pub(crate) mod reference;
 pub(crate) mod status;

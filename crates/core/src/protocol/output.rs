@@ -117,7 +117,8 @@ pub enum Output {
 }
 
 /// Whether an address is configured in the kernel.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Presence {
     /// The address is configured.
     Present,
@@ -129,10 +130,7 @@ impl Presence {
     /// The name used in the event log and in the status.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Present => "present",
-            Self::Absent => "absent",
-        }
+        self.into()
     }
 }
 

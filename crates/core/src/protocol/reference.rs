@@ -64,7 +64,8 @@ pub struct Admission {
 }
 
 /// Why a candidate may be elected although its configuration differs from the reference configuration.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Exception {
     /// The candidate was already in service when its configuration began to differ, and no other candidate remains.
     Drift,
@@ -80,11 +81,6 @@ impl Exception {
     /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Drift => "drift",
-            Self::LastResort => "last-resort",
-            Self::Admitted => "admitted",
-            Self::ColdStart => "cold-start",
-        }
+        self.into()
     }
 }

@@ -290,7 +290,8 @@ pub enum Holder {
 }
 
 /// The cause of an election, as recorded in the event log.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Cause {
     /// No heartbeat arrived from the master for the master-down interval.
     MasterSilent,
@@ -345,22 +346,13 @@ impl Cause {
     /// The name used in the event log and in the status.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::MasterSilent => "master-silent",
-            Self::MasterCrashed => "master-crashed",
-            Self::Resigned => "resigned",
-            Self::CheckFailed => "check-failed",
-            Self::Switchover => "switchover",
-            Self::Preempt => "preempt",
-            Self::Preventive => "preventive",
-            Self::Startup => "startup",
-            Self::MajorityRegained => "majority-regained",
-        }
+        self.into()
     }
 }
 
 /// A node's eligibility to become master.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Standing {
     /// The node's configuration has not been compared with the cluster's yet.
     Joining,
@@ -378,13 +370,7 @@ impl Standing {
     /// The name used in the event log and in the status.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Joining => "joining",
-            Self::Quarantined => "quarantined",
-            Self::Maintenance => "maintenance",
-            Self::Probation => "probation",
-            Self::Ready => "ready",
-        }
+        self.into()
     }
 
     /// Whether a node in this state may receive votes.

@@ -7,7 +7,8 @@ use crate::protocol::input::Mismatch;
 use crate::protocol::types::{CheckId, GroupId, Holder, NodeId, Priority, Standing};
 
 /// The health level of a group. Sorts worst first.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Level {
     /// Clients are not served.
     Down,
@@ -28,13 +29,7 @@ impl Level {
     /// The name used in JSON documents and metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Down => "down",
-            Self::AtRisk => "at-risk",
-            Self::CutOff => "cut-off",
-            Self::Refused => "refused",
-            Self::Ok => "ok",
-        }
+        self.into()
     }
 
     /// The label that precedes a status message.

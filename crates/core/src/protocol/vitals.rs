@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 /// A host metric that can be degraded on one machine and healthy on another. A problem that moves with the VIPs is
 /// load, not degradation.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum DegradationSignal {
     /// Memory is running out.
     Memory,
@@ -40,16 +41,7 @@ impl DegradationSignal {
     /// The name used in the configuration, the event log and metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Memory => "memory",
-            Self::MemoryStall => "memory-stall",
-            Self::DiskStall => "disk-stall",
-            Self::DiskErrors => "disk-errors",
-            Self::DiskFull => "disk-full",
-            Self::Steal => "steal",
-            Self::Backends => "backends",
-            Self::Link => "link",
-        }
+        self.into()
     }
 
     /// The signal with the given name.
@@ -123,7 +115,8 @@ pub struct Degradation {
 }
 
 /// Whether a master on a degraded machine switched a group over proactively.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum PreventionOutcome {
     /// The group was switched over.
     Moved,
@@ -140,10 +133,6 @@ impl PreventionOutcome {
     /// The name used in the event log and in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Moved => "moved",
-            Self::WouldMove => "would-move",
-            Self::Stayed => "stayed",
-        }
+        self.into()
     }
 }

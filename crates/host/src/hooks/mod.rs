@@ -88,7 +88,8 @@ pub struct HookResult<'a> {
 }
 
 /// How a hook command ended.
-#[derive(Debug)]
+#[derive(Debug, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum HookOutcome {
     /// The command exited with status 0.
     Ok,
@@ -112,13 +113,7 @@ impl HookOutcome {
     /// The label used in the event log and in metrics.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Failed(_) => "failed",
-            Self::Timeout { .. } => "timeout",
-            Self::NotStarted(_) => "not-started",
-            Self::Dropped { .. } => "dropped",
-        }
+        self.into()
     }
 }
 

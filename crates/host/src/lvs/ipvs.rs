@@ -197,7 +197,8 @@ pub struct Server {
 }
 
 /// The role of a sync daemon.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub(super) enum SyncRole {
     /// Sends this director's connections.
     Master,
@@ -216,10 +217,7 @@ impl SyncRole {
     }
 
     pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Master => "master",
-            Self::Backup => "backup",
-        }
+        self.into()
     }
 }
 

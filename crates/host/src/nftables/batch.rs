@@ -5,7 +5,8 @@
 use netlink_packet_core::NlasIterator;
 
 /// The address family of a table.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub(crate) enum Family {
     /// IPv4 and IPv6.
     Inet = 1,
@@ -17,12 +18,7 @@ pub(crate) enum Family {
 impl Family {
     /// The name that `nft` uses.
     pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Inet => "inet",
-            Self::Ip => "ip",
-            Self::Arp => "arp",
-            Self::Ip6 => "ip6",
-        }
+        self.into()
     }
 }
 

@@ -65,7 +65,8 @@ pub struct TimingOption {
 }
 
 /// The recommended change to the heartbeat timing.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum TuningAction {
     /// The current timing is right, or nearly so.
     Keep,
@@ -79,11 +80,7 @@ impl TuningAction {
     /// The action's name in JSON output.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Keep => "keep",
-            Self::Faster => "faster",
-            Self::Steadier => "steadier",
-        }
+        self.into()
     }
 }
 

@@ -292,7 +292,8 @@ impl Chunk {
 }
 
 /// Why a node refuses a [`PeerQuery`].
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum QueryRefusal {
     /// The requested file or other manifest entry does not exist, or no longer exists.
     Gone,
@@ -325,14 +326,7 @@ impl QueryRefusal {
     }
 
     fn as_str(self) -> &'static str {
-        match self {
-            Self::Gone => "gone",
-            Self::Changed => "changed",
-            Self::DigestOnly => "digest-only",
-            Self::TooLarge => "too-large",
-            Self::Busy => "busy",
-            Self::Unserved => "unserved",
-        }
+        self.into()
     }
 
     pub(crate) fn body(self) -> Vec<u8> {

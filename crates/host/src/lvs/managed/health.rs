@@ -4,7 +4,8 @@
 //! state.
 
 /// The health of a real server, or of one of its checks.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Health {
     /// A check fails.
     Down,
@@ -18,11 +19,7 @@ impl Health {
     /// The name used in the status.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Down => "down",
-            Self::Pending => "pending",
-            Self::Up => "up",
-        }
+        self.into()
     }
 }
 
