@@ -9,7 +9,9 @@ use vipward_admin::api::{
 };
 use vipward_admin::journal::Record;
 use vipward_admin::names::Names;
-use vipward_core::{AlarmName, Done, GroupId, NodeId, Refusal, Standing, Status, Switchover};
+use vipward_core::{
+    AlarmName, Done, GroupId, NodeId, Refusal, STOP_TIMEOUT, Standing, Status, Switchover,
+};
 
 use super::admin_handler::AdminHandler;
 use super::departure::Departure;
@@ -111,20 +113,32 @@ impl AdminHandler {
         sentences.join(". ")
     }
 
-    /// The status once the traffic has moved. The command's reply can overtake the new master's heartbeat, so this
-    /// waits for up to `limit` more.
-    async fn status_after(&self, departure: &Departure, limit: Duration) -> Option<Status> {
+    /// The status once the traffic has moved. The command's reply can overtake the new master's heartbeat by up to
+    /// `lease`.
+    async fn status_after(&self, departure: &Departure, lease: Duration) -> Option<Status> {
+        // A node of an earlier release does not report its departure.
         tokio::time::sleep(departure.delay).await;
+        let moved = self.status_when(lease, |status| departure.is_shown_by(status)).await?;
 
-        let shown = async {
+        let delays = moved.groups.iter().map(|group| group.propagation_delay);
+        let limit = STOP_TIMEOUT + delays.max().unwrap_or_default().saturating_sub(departure.delay);
+        self.status_when(limit, |status| departure.has_ended_in(status)).await.or(Some(moved))
+    }
+
+    async fn status_when(
+        &self,
+        limit: Duration,
+        condition: impl Fn(&Status) -> bool,
+    ) -> Option<Status> {
+        let met = async {
             loop {
-                if let Some(status) = self.status().await.filter(|it| departure.is_shown_by(it)) {
+                if let Some(status) = self.status().await.filter(&condition) {
                     return status;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(limit, shown).await.ok()
+        tokio::time::timeout(limit, met).await.ok()
     }
 
     /// Describes a refusal, and adds from the status why each node concerned cannot take over and how to fix that.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vipward_admin::names::Names;
-use vipward_core::{GroupId, GroupStatus, NodeId, Status, Term};
+use vipward_core::{GroupId, GroupStatus, Need, NodeId, Status, Term};
 
 use super::event_loop::Command;
 
@@ -20,7 +20,7 @@ pub(super) struct Departure {
 }
 
 impl Departure {
-    /// Derives the departure from the status before the command. `None` if the command moves no traffic.
+    /// Derives the departure from the status before the command. `None` if no traffic leaves the node.
     pub(super) fn of(command: Command, status: &Status) -> Option<Self> {
         let (node, only) = match command {
             Command::Switchover(it) => (
@@ -40,9 +40,11 @@ impl Departure {
             .filter(|group| group.master == Some(node))
             .filter(|group| only.is_none_or(|only| only == group.group))
             .collect();
-        Some(Self {
+
+        // An earlier move, such as a failback, may be unfinished.
+        (!moved.is_empty() || is_departing(status, node)).then(|| Self {
             node,
-            delay: moved.iter().map(|group| group.propagation_delay).max()?,
+            delay: moved.iter().map(|group| group.propagation_delay).max().unwrap_or_default(),
             moved: moved.iter().map(|group| (group.group, group.term)).collect(),
             external: moved.iter().any(|group| group.addresses.is_empty()),
         })
@@ -55,6 +57,11 @@ impl Departure {
         })
     }
 
+    /// Whether the cloud has stopped delivering traffic to the node.
+    pub(super) fn has_ended_in(&self, status: &Status) -> bool {
+        !is_departing(status, self.node)
+    }
+
     /// Gives the advice for the status after the move, which is `None` if this node has not seen the result.
     pub(super) fn describe(&self, status: Option<&Status>, names: &Names) -> String {
         let node = names.node(self.node);
@@ -65,9 +72,8 @@ impl Departure {
             );
         };
 
-        if let Some(reason) = status.groups.iter().find_map(|it| self.needed_by(it, status, names))
-        {
-            format!("{keep}: {reason}")
+        if let Some((group, need)) = status.need_for(self.node) {
+            format!("{keep}: {}", self.describe_need(group, need, names))
         } else if status.groups.iter().any(|group| group.seamless) {
             // Established connections may also remain from an earlier move.
             format!(
@@ -80,31 +86,28 @@ impl Departure {
         }
     }
 
-    /// Why `group` may need the node's load balancer now or soon.
-    fn needed_by(&self, group: &GroupStatus, status: &Status, names: &Names) -> Option<String> {
-        let (node, name) = (names.node(self.node), names.group(group.group));
-        let Some(master) = group.master else {
-            return Some(format!("{name} has no known master"));
-        };
+    fn describe_need(&self, group: GroupId, need: Need, names: &Names) -> String {
+        let (node, name) = (names.node(self.node), names.group(group));
+        let has_moved = self.moved.iter().any(|(id, _)| *id == group);
 
-        let has_moved = self.moved.iter().any(|(id, _)| *id == group.group);
-        let peer = status.peers.iter().find(|peer| peer.node == master);
-        let is_failing = peer.map_or(&status.failing, |peer| &peer.failing).is_some();
-
-        if master == self.node {
-            let when = if has_moved { "again" } else { "still" };
-            Some(format!("{node} is {when} master of {name}"))
-        } else if group.preemption.as_ref().is_some_and(|it| it.by.contains(&self.node)) {
-            Some(format!("{name} can fail back to {node} unless that node is in maintenance mode"))
-        } else if has_moved && is_failing {
-            Some(format!("a check is failing on {}", names.node(master)))
-        } else if has_moved && group.is_master_weakened {
-            Some(format!(
+        match need {
+            Need::Master if has_moved => format!("{node} is again master of {name}"),
+            Need::Master => format!("{node} is still master of {name}"),
+            Need::Traffic => format!("the traffic of {name} has not left it yet"),
+            Need::NoReliableMaster => {
+                format!("no other node serves {name} reliably; see `sudo vipward status`")
+            }
+            Need::WeakMaster(master) => format!(
                 "a weighted check is not passing on {}, which may be unable to serve; see `sudo vipward status` there",
                 names.node(master)
-            ))
-        } else {
-            None
+            ),
+            Need::Failback => {
+                format!("{name} can fail back to {node} unless that node is in maintenance mode")
+            }
         }
     }
+}
+
+fn is_departing(status: &Status, node: NodeId) -> bool {
+    status.verdict.iter().any(|verdict| verdict.departing.contains(&node))
 }

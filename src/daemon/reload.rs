@@ -14,7 +14,7 @@ use vipward_admin::api::{KeyChangeDocument, ReloadDocument, ReloadRequest};
 use vipward_admin::journal::Record;
 use vipward_config as config;
 use vipward_core::Timestamp;
-use vipward_core::{CHANGES_ARBITER, Input, ProblemSource};
+use vipward_core::{Clearance, Input, ProblemSource};
 use vipward_sys::clock;
 use vipward_transport as transport;
 
@@ -48,6 +48,20 @@ enum RejectionCause {
     File,
     /// Something that the file refers to, such as the key file. Only a successful reload clears the problem.
     Other,
+}
+
+/// Why a reload was rejected.
+struct Rejection {
+    /// One problem on each line.
+    problems: String,
+    /// Whether the file is valid, and each problem already names the procedure for its change.
+    is_file_valid: bool,
+}
+
+impl<Text: Into<String>> From<Text> for Rejection {
+    fn from(problems: Text) -> Self {
+        Self { problems: problems.into(), is_file_valid: false }
+    }
 }
 
 /// Installs a handler for a Unix signal. Logs an error and returns `None` on failure.
@@ -138,9 +152,9 @@ async fn from_disk<T: Send + 'static>(
 }
 
 /// Completes `result` with the outcome of reloading the file at `path`.
-fn describe(result: &mut ReloadDocument, outcome: &Result<(), String>, path: &Path) {
+fn describe(result: &mut ReloadDocument, outcome: &Result<(), Rejection>, path: &Path) {
     result.accepted = outcome.is_ok();
-    if let Err(problems) = outcome {
+    if let Err(Rejection { problems, .. }) = outcome {
         let lines = problems.lines().map(|line| line.strip_prefix("error: ").unwrap_or(line));
         result.problems = lines.map(str::to_owned).collect();
     }
@@ -161,6 +175,17 @@ impl Reloader<'_> {
         self.stop_requested.get_or_insert_with(clock::now);
         tracing::info!("shutdown requested");
         notify_systemd(&[sd_notify::NotifyState::Stopping]);
+
+        // A stop cannot be refused, but the log shows that it went against the advice of `status`.
+        let verdicts =
+            self.subsystems.handler.status().await.into_iter().flat_map(|status| status.verdict);
+        for verdict in verdicts.filter(|verdict| verdict.clearance != Clearance::Granted) {
+            tracing::warn!(
+                caution = verdict.safe.as_deref(),
+                "stopping while {}",
+                verdict.sentence
+            );
+        }
 
         // The event loop may have stopped already, so send errors are ignored.
         if vipward_sys::systemd::is_shutting_down().await {
@@ -200,11 +225,12 @@ impl Reloader<'_> {
                 self.running = self.text().await;
                 self.report_rejection(None).await;
             }
-            Err(problems) => {
+            Err(rejection) => {
                 let same = self.running.is_some() && self.text().await == self.running;
                 let what = if same { RejectionCause::Other } else { RejectionCause::File };
-                self.report_rejection(Some((what, &problems))).await;
+                self.report_rejection(Some((what, &rejection))).await;
 
+                let problems = rejection.problems;
                 for problem in problems.lines() {
                     tracing::error!("reload refused, nothing was changed: {problem}");
                 }
@@ -232,17 +258,15 @@ impl Reloader<'_> {
         }
     }
 
-    async fn report_rejection(&mut self, refused: Option<(RejectionCause, &str)>) {
+    async fn report_rejection(&mut self, refused: Option<(RejectionCause, &Rejection)>) {
         if refused.is_none() && self.refused.is_none() {
             return;
         }
 
         self.refused = refused.map(|(what, _)| what);
-        let problems = refused.map(|(_, problems)| {
-            let reasons = problems.lines().collect::<Vec<_>>().join("; ");
-            let is_valid =
-                reasons.contains("restart the daemon") || reasons.contains(CHANGES_ARBITER);
-            let remedy = match is_valid {
+        let problems = refused.map(|(_, rejection)| {
+            let reasons = rejection.problems.lines().collect::<Vec<_>>().join("; ");
+            let remedy = match rejection.is_file_valid {
                 true => "or restore the file and run `sudo vipward reload`",
                 false => {
                     "fix the file before the daemon restarts, and run `sudo vipward reload`"
@@ -268,7 +292,7 @@ impl Reloader<'_> {
         &mut self,
         candidate: Option<String>,
         result: &mut ReloadDocument,
-    ) -> Result<(), String> {
+    ) -> Result<(), Rejection> {
         let node = self.daemon.options.node.as_deref().unwrap_or(&self.daemon.identified.name);
         let path = self.daemon.options.config.clone();
         let load = move || match candidate {
@@ -286,7 +310,7 @@ impl Reloader<'_> {
         if config.node(node).is_err() {
             return Err(format!(
                 "[[nodes]]: {node} is no longer in the file: stop this daemon, which switches its groups over"
-            ));
+            ).into());
         }
         let new = identify_in(config, &self.daemon.options.config, Some(node)).await;
         let new = new.map_err(|error| error.to_string())?;
@@ -306,7 +330,7 @@ impl Reloader<'_> {
         refusals.extend(reload_addresses::refusals(self.daemon, &new).await);
         refusals.extend(of_core.ok_or("the daemon is stopping")?);
         if !refusals.is_empty() {
-            return Err(refusals.join("\n"));
+            return Err(Rejection { problems: refusals.join("\n"), is_file_valid: true });
         }
 
         // A membership change takes effect only once it is on disk (rule: stored membership).
@@ -319,7 +343,12 @@ impl Reloader<'_> {
         let file = new.config.clone();
         let unfit = from_disk("the key file", move || machine_problems(&file, full_disk)).await?;
         if !unfit.is_empty() {
-            return Err(unfit.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));
+            return Err(unfit
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("\n")
+                .into());
         }
 
         // A key rotation changes the file's content but not its path, so every reload reads it.

@@ -132,3 +132,6 @@ fn unreadable(error: io::Error) -> String {
         _ => format!("cannot be read: {error}"),
     }
 }
+
+/// The default of a group's `ports`.
+pub const DEFAULT_PORTS: [u16; 2] = [80, 443];

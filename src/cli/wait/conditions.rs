@@ -1,4 +1,5 @@
-//! The conditions that `vipward wait` requires of a node's status.
+//! The conditions that `vipward wait` requires of a node's status: the core's clearance for every group, and evidence
+//! that this node has completed its own change.
 //!
 //! Configuration drift is not among them: files differ until the last node of a rolling change, and a drifted node can
 //! still take over.
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use vipward_admin::api::{CheckDocument, GroupDocument, StatusDocument, SuccessorDocument};
+use vipward_core::{Clearance, Level};
 
 /// A requirement for continuing with the next node. The names are a stable interface.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
@@ -29,7 +31,7 @@ pub(super) enum Condition {
     Checks,
     /// The probe's request passes on this node's load balancer.
     Site,
-    /// Every group has a master that serves it.
+    /// Every group has a master that serves all of its traffic.
     Master,
     /// No node reports a failing probe or failing claims.
     Traffic,
@@ -74,10 +76,15 @@ pub(super) fn unmet(status: &StatusDocument, waited: Duration, allow_errors: boo
     reasons.extend(required.map(|check| (Condition::Checks, unproven(node, check, waited))));
     for group in &status.groups {
         reasons.push((Condition::Traffic, failing_probe(node, group).filter(|_| !allow_errors)));
-        reasons.push((Condition::Master, not_served(group, allow_errors)));
-        reasons.push(no_takeover(node, group));
-        reasons.push((Condition::Checks, weaker_standby(status, group)));
-        reasons.push((Condition::Standby, defective_standby(group).filter(|_| !allow_errors)));
+
+        // If this node is the missing standby, its own obstacle is the more precise reason.
+        let obstacle = own_obstacle(node, group);
+        let clearance = missing_clearance(group, allow_errors);
+        reasons.extend(
+            clearance
+                .filter(|(condition, _)| *condition != Condition::Standby || obstacle.is_none()),
+        );
+        reasons.push((Condition::Eligible, obstacle));
     }
 
     let reasons = reasons.into_iter();
@@ -148,59 +155,42 @@ fn failing_probe(node: &str, group: &GroupDocument) -> Option<String> {
     Some(format!("the probe of group {} from {node} fails: {reason}", group.name))
 }
 
-fn not_served(group: &GroupDocument, allow_errors: bool) -> Option<String> {
-    let name = &group.name;
-    if let Some(held) = &group.held {
-        return Some(format!("group {name}: its master {} is restarting", held.node));
-    }
-    if group.master.is_none() {
-        return Some(format!("group {name} has no master"));
-    }
-
-    // A daemon of an earlier release does not report `served_by`.
-    let verdict =
-        group.verdict.as_ref().filter(|verdict| !(allow_errors && verdict.only_probe_fails))?;
-    let is_served = matches!(verdict.level.as_str(), "ok" | "at-risk")
-        && (verdict.served_by.is_none() || verdict.served_by == group.master);
-    (!is_served).then(|| format!("group {name}: {}", verdict.sentence))
-}
-
-/// A standby that fails a weighted check can be elected, but may be unable to serve. The group is not at risk if the
-/// check only reports, if it also fails on the master, or if a different standby passes it.
-fn weaker_standby(status: &StatusDocument, group: &GroupDocument) -> Option<String> {
-    let is_weakened = |node: &str| match node == status.node {
-        true => group.effective_priority < group.priority,
-        false => status.peers.iter().any(|peer| peer.name == node && peer.weakened),
+fn missing_clearance(
+    group: &GroupDocument,
+    allow_errors: bool,
+) -> Option<(Condition, Option<String>)> {
+    let verdict = group.verdict.as_ref()?;
+    let clearance = match &verdict.clearance {
+        Some(clearance) => clearance.parse().unwrap_or(Clearance::AwaitsMaster),
+        // A daemon of an earlier release reports only the level.
+        None if verdict.level == Level::Ok => Clearance::Granted,
+        None if verdict.level == Level::AtRisk && verdict.able.is_empty() => Clearance::Granted,
+        None => Clearance::AwaitsMaster,
     };
 
-    let verdict = group.verdict.as_ref().filter(|it| it.level == "at-risk")?;
-    let standby = verdict.able.iter().find(|it| it.able && is_weakened(&it.node))?;
-    Some(format!("a weighted check is not passing on {}", standby.node))
-}
-
-/// A planned move requires a standby that would serve as well as the master.
-fn defective_standby(group: &GroupDocument) -> Option<String> {
-    let standbys = group.verdict.as_ref()?.able.iter().filter(|standby| standby.able);
-    let defects: Option<Vec<String>> = standbys
-        .map(|standby| Some(format!("{} {}", standby.node, standby.defect.as_ref()?)))
-        .collect();
-    defects?.into_iter().next()
-}
-
-/// A standby must itself be able to take over. On any other node, one such standby is enough.
-fn no_takeover(node: &str, group: &GroupDocument) -> (Condition, Option<String>) {
-    let standbys = group.verdict.as_ref().map(|it| it.able.as_slice()).unwrap_or_default();
-    let (condition, standby) = match standbys.iter().find(|it| it.node == node) {
-        Some(own) => (Condition::Eligible, Some(own)),
-        None => (Condition::Standby, standbys.iter().find(|it| it.able).or(standbys.first())),
+    let condition = match clearance {
+        Clearance::Granted => return None,
+        Clearance::AwaitsChecks if allow_errors => return None,
+        Clearance::AwaitsChecks => Condition::Checks,
+        Clearance::AwaitsStandby => Condition::Standby,
+        Clearance::AwaitsMaster => Condition::Master,
     };
 
-    let describe = |SuccessorDocument { node, why, remedy, .. }: &SuccessorDocument| {
-        let why = why.as_deref().unwrap_or("is not eligible");
-        let remedy = remedy.as_deref().unwrap_or("see `sudo vipward status`");
-        format!("{node} cannot take over group {}, because it {why}; {remedy}", group.name)
-    };
-    (condition, standby.filter(|it| !it.able).map(describe))
+    let advice = verdict.why.iter().chain(&verdict.remedy).chain(&verdict.safe);
+    let parts: Vec<&str> =
+        std::iter::once(&verdict.sentence).chain(advice).map(String::as_str).collect();
+    Some((condition, Some(format!("group {}: {}", group.name, parts.join("; ")))))
+}
+
+/// A standby must itself be able to take over, even if a different one can.
+fn own_obstacle(node: &str, group: &GroupDocument) -> Option<String> {
+    let mut standbys = group.verdict.as_ref()?.able.iter();
+    let SuccessorDocument { why, remedy, .. } =
+        standbys.find(|standby| standby.node == node && !standby.able)?;
+
+    let why = why.as_deref().unwrap_or("is not eligible");
+    let remedy = remedy.as_deref().unwrap_or("see `sudo vipward status`");
+    Some(format!("{node} cannot take over group {}, because it {why}; {remedy}", group.name))
 }
 
 #[cfg(test)]
@@ -209,6 +199,8 @@ mod tests {
 
     use super::*;
     use crate::cli::status::fixture::document;
+
+    const CLEARANCE: &str = "/groups/0/verdict/clearance";
 
     /// Returns the unmet conditions of the healthy standby `lb-b`, after replacing values in its status.
     fn unmet_with(changes: &[(&str, Value)]) -> Vec<Condition> {
@@ -224,7 +216,7 @@ mod tests {
             "checks": [{"state": "passing", "fatal": true, "passed_ms_ago": 900}], "peers": [peer("lb-a"), peer("witness")],
             "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "probe": null, "verdict": {
                 "group": "web", "level": "ok", "served_by": "lb-a", "sentence": "-", "why": [], "do": [],
-                "only_probe_fails": false, "able": [{"node": "lb-b", "able": true}]}}],
+                "clearance": "granted", "able": [{"node": "lb-b", "able": true}]}}],
         });
 
         for (pointer, value) in changes {
@@ -256,14 +248,14 @@ mod tests {
             ("/groups/0/verdict/able/0/able", json!(false), Condition::Eligible),
             ("/checks/0/passed_ms_ago", json!(1_100), Condition::Checks),
             ("/checks/0/passed_ms_ago", Value::Null, Condition::Checks),
-            ("/groups/0/verdict/served_by", json!("lb-b"), Condition::Master),
             ("/groups/0/probe", json!({"state": "failing"}), Condition::Traffic),
             ("/alarms", alarms("claim-failing"), Condition::Traffic),
             ("/peers/0/alarms", alarms("claim-failing"), Condition::Traffic),
             ("/peers/1/alarms", alarms("vip-unreachable"), Condition::Traffic),
-            ("/groups/0/master", Value::Null, Condition::Master),
-            ("/groups/0/held", json!({"node": "lb-a", "left_ms": 1}), Condition::Master),
-            ("/groups/0/verdict/level", json!("down"), Condition::Master),
+            (CLEARANCE, json!("awaits-checks"), Condition::Checks),
+            (CLEARANCE, json!("awaits-standby"), Condition::Standby),
+            (CLEARANCE, json!("awaits-master"), Condition::Master),
+            (CLEARANCE, json!("of-a-later-release"), Condition::Master),
             ("/drill", json!({"id": "-", "fault": "-", "node": "lb-a"}), Condition::Drill),
         ] {
             assert_eq!(unmet_with(&[(pointer, value)]), [condition], "{pointer}");
@@ -272,24 +264,22 @@ mod tests {
 
     #[test]
     fn only_errors_of_the_site_can_be_waived() {
-        let down = || ("/groups/0/verdict/level", json!("down"));
         for changes in [
             vec![("/checks/0", json!({"state": "unknown", "comparative": true}))],
             vec![("/groups/0/probe", json!({"state": "failing"}))],
             vec![("/peers/1/alarms", alarms("vip-unreachable"))],
-            vec![(
-                "/groups/0/verdict/able/0",
-                json!({"node": "lb-b", "able": true, "defect": "-"}),
-            )],
-            vec![down(), ("/groups/0/verdict/only_probe_fails", json!(true))],
+            vec![(CLEARANCE, json!("awaits-checks"))],
         ] {
             assert_eq!(unmet_with(&changes).len(), 1, "{changes:?}");
             assert_eq!(unmet_allowing(true, &changes), [], "{changes:?}");
         }
 
-        for change in
-            [down(), ("/alarms", alarms("claim-failing")), ("/checks/0/passed_ms_ago", Value::Null)]
-        {
+        for change in [
+            (CLEARANCE, json!("awaits-standby")),
+            (CLEARANCE, json!("awaits-master")),
+            ("/alarms", alarms("claim-failing")),
+            ("/checks/0/passed_ms_ago", Value::Null),
+        ] {
             assert_eq!(unmet_allowing(true, &[change]).len(), 1);
         }
     }
@@ -301,18 +291,13 @@ mod tests {
     }
 
     #[test]
-    fn a_master_or_witness_needs_one_able_standby_if_the_group_has_any() {
-        let standby = |node: &str, able: bool| json!({"node": node, "able": able});
-        let unmet_on = |node: &str, standbys: Value| {
-            unmet_with(&[("/node", json!(node)), ("/groups/0/verdict/able", standbys)])
-        };
+    fn the_level_decides_only_for_a_daemon_without_a_clearance() {
+        let at_risk = || ("/groups/0/verdict/level", json!("at-risk"));
+        let no_standbys = ("/groups/0/verdict/able", json!([]));
 
-        let one_able = json!([standby("lb-c", true), standby("lb-b", false)]);
-        for node in ["lb-a", "witness"] {
-            assert_eq!(unmet_on(node, json!([standby("lb-b", false)])), [Condition::Standby]);
-            assert!(unmet_on(node, one_able.clone()).is_empty());
-            assert!(unmet_on(node, json!([])).is_empty());
-        }
-        assert_eq!(unmet_on("lb-b", one_able), [Condition::Eligible]);
+        assert_eq!(unmet_with(&[at_risk()]), []);
+        assert_eq!(unmet_with(&[(CLEARANCE, Value::Null)]), []);
+        assert_eq!(unmet_with(&[(CLEARANCE, Value::Null), at_risk()]), [Condition::Master]);
+        assert_eq!(unmet_with(&[(CLEARANCE, Value::Null), at_risk(), no_standbys]), []);
     }
 }

@@ -41,7 +41,7 @@ pub(super) struct Allowed {
     #[arg(long = "allow-unloaded")]
     unloaded: bool,
     /// Accept that the probe and comparative checks fail, after an intended change such as a maintenance page or a
-    /// new login. Also accept a standby's expired certificate.
+    /// new login. Also accept a standby's expired certificate or failing weighted check.
     #[arg(long = "allow-errors")]
     errors: bool,
 }

@@ -127,9 +127,9 @@ pub struct VerdictDocument {
     /// example while a new master's claims fail.
     #[serde(default)]
     pub served_by: Option<String>,
-    /// Whether the level is `down` only because the probe fails.
+    /// Whether a rolling change may continue: `granted`, or else `awaits-checks`, `awaits-standby` or `awaits-master`.
     #[serde(default)]
-    pub only_probe_fails: bool,
+    pub clearance: Option<String>,
     /// The health status as text.
     pub sentence: String,
     /// The reasons for the health status.

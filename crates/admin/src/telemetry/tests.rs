@@ -99,6 +99,8 @@ fn status() -> Status {
         drill: None,
         followed: None,
         verdict: vec![Verdict {
+            clearance: vipward_core::Clearance::AwaitsStandby,
+            departing: Vec::new(),
             group: GroupId(0),
             finding: Finding::CutOff { holder: None },
             sentence: "it hears nobody".into(),

@@ -211,7 +211,7 @@ impl Default for RawGroup {
             on_isolation: RawOnIsolation::Hold,
             seamless: false,
             drain: HumanDuration::from_secs(300),
-            ports: vec![80, 443],
+            ports: crate::DEFAULT_PORTS.to_vec(),
             probe: None,
             addresses: Vec::new(),
         }

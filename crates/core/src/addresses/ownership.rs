@@ -71,6 +71,8 @@ pub(crate) struct Ownership {
     peer_claim: Option<PeerClaim>,
     /// The last peer that reported as master that it owns every VIP, and when it first did.
     reported_owner: Option<(NodeId, Timestamp)>,
+    /// The last term in which a peer reported as master that it owns every VIP.
+    pub(crate) reported_term: Option<Term>,
     /// The ID by which the cloud refers to this node as an owner. The provider reports it, or an owned route shows it.
     pub(crate) route_target: Option<AssociationId>,
     failover: Option<PendingFailover>,
@@ -200,6 +202,7 @@ impl Ownership {
             claimed_by_peer_at: None,
             peer_claim: None,
             reported_owner: None,
+            reported_term: None,
             route_target: None,
             failover: None,
         };

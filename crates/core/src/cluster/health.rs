@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::runs::Runs;
+use crate::protocol::check_failure::CheckFailure;
 use crate::protocol::config::{CheckConfig, CheckEffect, Config};
 use crate::protocol::event::CheckState;
 use crate::protocol::input::Suspicion;
@@ -13,6 +14,8 @@ use crate::protocol::types::{Digest, GroupId, Priority, Timestamp};
 const MAX_REASON_CHARS: usize = 200;
 /// How long a suspicion lasts without a renewal. A reload may replace the check that would have withdrawn it.
 const SUSPICION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a suspicion must last before the status reports it.
+const STALL_REPORT_DELAY: Duration = Duration::from_millis(1500);
 
 /// The state and recent results of one health check.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -21,10 +24,14 @@ pub(crate) struct Check {
     pub(crate) since: Timestamp,
     /// The failure reason of the last run, if it failed.
     pub(crate) reason: Option<Arc<str>>,
+    /// Whether the check's program could be started in the last run.
+    pub(crate) is_runnable: bool,
     /// When the last result arrived.
     pub(crate) ran_at: Timestamp,
     /// The hang that the check suspects, and when it last reported that.
-    pub(crate) suspicion: Option<(Suspicion, Timestamp)>,
+    suspicion: Option<(Suspicion, Timestamp)>,
+    /// When the latest suspicion began.
+    suspected_since: Timestamp,
     /// The number of consecutive results that contradict `state`.
     contrary_results: u32,
     /// The digest of this node's configuration when the last result arrived.
@@ -42,8 +49,10 @@ impl Check {
             state: CheckState::Unknown,
             since: now,
             reason: None,
+            is_runnable: true,
             ran_at: now,
             suspicion: None,
+            suspected_since: now,
             contrary_results: 0,
             last_digest: None,
             passed_with: None,
@@ -52,11 +61,29 @@ impl Check {
     }
 
     /// The check's name, followed by the reason for its failure.
-    pub(crate) fn describe(&self, config: &CheckConfig) -> String {
+    fn describe(&self, config: &CheckConfig) -> String {
         match &self.reason {
             Some(reason) => format!("{} ({reason})", config.name),
             None => config.name.clone(),
         }
+    }
+
+    pub(crate) fn record_suspicion(&mut self, now: Timestamp, suspicion: Option<Suspicion>) {
+        if self.current_suspicion(now).is_none() {
+            self.suspected_since = now;
+        }
+        self.suspicion = suspicion.map(|extent| (extent, now));
+    }
+
+    fn current_suspicion(&self, now: Timestamp) -> Option<Suspicion> {
+        let (extent, reported_at) = self.suspicion?;
+        (now.since(reported_at) < SUSPICION_TIMEOUT).then_some(extent)
+    }
+
+    /// Whether the check has suspected a hang for long enough to report it (rule: hung worker).
+    pub(crate) fn is_stalled(&self, now: Timestamp) -> bool {
+        self.current_suspicion(now).is_some()
+            && now.since(self.suspected_since) >= STALL_REPORT_DELAY
     }
 
     /// Whether the last run failed, even if `fall` has not been reached.
@@ -152,10 +179,10 @@ pub(crate) fn suspicion(
 
     let all = config.checks.iter().zip(checks);
     for (_, check) in all.filter(|(it, _)| it.effect == CheckEffect::Fatal && it.concerns(group)) {
-        let current = check.suspicion.filter(|(_, at)| now.since(*at) < SUSPICION_TIMEOUT);
+        let current = check.current_suspicion(now);
         is_suspected |= current.is_some();
         is_total |= match current {
-            Some((extent, _)) => extent == Suspicion::AllWorkers,
+            Some(extent) => extent == Suspicion::AllWorkers,
             None => check.state == CheckState::Failing,
         };
     }
@@ -177,27 +204,28 @@ pub(crate) fn after_reload(
         .collect()
 }
 
-/// A short description of the group's failing fatal checks and their reasons, for peers.
-pub(crate) fn fatal_reasons(config: &Config, checks: &[Check], group: GroupId) -> Option<Arc<str>> {
-    let states = config.checks.iter().zip(checks).filter(|(config, check)| {
+/// The group's failing fatal checks, if there are any.
+pub(crate) fn fatal_failure(
+    config: &Config,
+    checks: &[Check],
+    group: GroupId,
+) -> Option<CheckFailure> {
+    let failing = config.checks.iter().zip(checks).filter(|(config, check)| {
         check.state == CheckState::Failing
             && config.effect == CheckEffect::Fatal
             && config.concerns(group)
     });
-    let reasons = states.map(|(config, check)| check.describe(config));
-    let reasons = reasons.collect::<Vec<_>>().join(" and ");
-    (!reasons.is_empty()).then(|| brief(&reasons))
+    let failing: Vec<_> = failing.collect();
+    (!failing.is_empty()).then(|| failure_of(&failing))
 }
 
-/// The names of the checks in a description from [`fatal_reasons`], which is all that a peer reports.
-pub(crate) fn failing_names(description: &str) -> impl Iterator<Item = &str> {
-    // A reason, which is in parentheses, may itself contain the separator.
-    let mut depth = 0;
-    description.split(" and ").filter_map(move |part| {
-        let name = part.split(' ').next().filter(|_| depth == 0);
-        depth = (depth + part.matches('(').count()).saturating_sub(part.matches(')').count());
-        name
-    })
+pub(crate) fn failure_of(failing: &[(&CheckConfig, &Check)]) -> CheckFailure {
+    let reasons: Vec<_> = failing.iter().map(|(config, check)| check.describe(config)).collect();
+    CheckFailure {
+        checks: failing.iter().map(|(config, _)| config.name.as_str().into()).collect(),
+        is_unrunnable: failing.iter().any(|(_, check)| !check.is_runnable),
+        description: brief(&reasons.join(" and ")),
+    }
 }
 
 /// The first line of `text`, truncated to [`MAX_REASON_CHARS`].

@@ -81,10 +81,10 @@ impl Shared {
         }
         let unanimous = self.config.peers().all(|peer| self.has_same_list(peer));
         let being_added = membership.former.iter().any(|it| !self.config.is_in(self.config.me, it));
-        (unanimous || being_added && reports * 2 == voters)
+        // Half of the voters already count a node that is being added. It must join even if the VIPs' owner has died.
+        (unanimous && unserved || being_added && reports * 2 == voters)
             && !self.other_cluster().is_suspected()
             && self.other_cluster().suspecting_peer().is_none()
-            && unserved
     }
 
     fn is_invited(&self) -> bool {

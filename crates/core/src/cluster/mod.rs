@@ -1,5 +1,6 @@
 //! A node's knowledge of the cluster and of itself, independent of any group.
 
+pub(crate) mod addition;
 pub(crate) mod arbiter;
 pub(crate) mod arbiter_binding;
 pub(crate) mod assignments;

@@ -21,14 +21,10 @@ use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
+use crate::protocol::check_failure::{BuiltInCheck, CheckFailure};
 use crate::protocol::input::DefaultRoute;
 use crate::protocol::message::{LvsReport, VipReport};
 use crate::protocol::types::{AddressId, GroupId, NodeId, Timestamp};
-
-pub(crate) const VIP_INTERFACE: &str = "vip-interface";
-pub(crate) const VIP_KERNEL: &str = "vip-kernel";
-pub(crate) const VIP_CLAIM: &str = "vip-claim";
-pub(crate) const VIP_LVS: &str = "vip-lvs";
 
 /// A master that resigned because it could not serve waits at least `RETRY_FACTOR * (call timeout + lease)` before it
 /// tries again. If its successor fails too, that leaves time for a third load balancer to be tried first.
@@ -73,14 +69,14 @@ struct FailedAttempt {
 }
 
 impl Problem {
-    /// Formats the problem as the name of the failing built-in health check, followed by the reason.
-    fn describe(&self) -> String {
+    /// The built-in health check that fails because of this problem.
+    fn failure(&self) -> CheckFailure {
         match self {
-            Self::Interface(detail) => format!("{VIP_INTERFACE} ({detail})"),
-            Self::DefaultRoute => format!("{VIP_INTERFACE} (the host has no default route)"),
-            Self::Kernel(detail) => format!("{VIP_KERNEL} ({detail})"),
+            Self::Interface(detail) => BuiltInCheck::Interface.failure(detail),
+            Self::DefaultRoute => BuiltInCheck::Interface.failure("the host has no default route"),
+            Self::Kernel(detail) => BuiltInCheck::Kernel.failure(detail),
             Self::Claim => {
-                format!("{VIP_CLAIM} (its cloud calls failed; see `sudo vipward events`)")
+                BuiltInCheck::Claim.failure("its cloud calls failed; see `sudo vipward events`")
             }
         }
     }
@@ -98,8 +94,9 @@ impl Ability {
     }
 
     /// The first problem with an interface or the kernel.
-    pub(crate) fn local_problem(&self) -> Option<String> {
-        self.problems.values().find(|it| **it != Problem::Claim).map(Problem::describe)
+    pub(crate) fn local_problem(&self) -> Option<Arc<str>> {
+        let problem = self.problems.values().find(|problem| **problem != Problem::Claim)?;
+        Some(problem.failure().description)
     }
 }
 
@@ -266,13 +263,10 @@ impl Group {
         (self.ability.problems, self.ability.is_missing_vip) = (problems, is_missing_vip);
 
         let failure = self.ability.problems.values().next().filter(|_| self.must_yield(shared));
-        let failure = failure.map(Problem::describe);
+        let failure = failure.map(Problem::failure);
         let lvs = shared.lvs_report(shared.config.me, self.id);
         changed |= std::mem::replace(&mut self.ability.lvs, lvs) != lvs;
-        let failure = failure
-            .or(self.compare_forwarding(shared))
-            .or(self.compare_checks(shared))
-            .map(Arc::from);
+        let failure = failure.or(self.compare_forwarding(shared)).or(self.compare_checks(shared));
         if let Some(known) = cx.shared.vip_failures.get_mut(self.id.index()) {
             changed |= *known != failure;
             *known = failure;
@@ -286,7 +280,7 @@ impl Group {
     /// times.
     #[fault(LvsFailureIgnored = None)]
     #[fault(LvsSkewMovesGroup: is_confirmed = true)]
-    fn compare_forwarding(&mut self, shared: &Shared) -> Option<String> {
+    fn compare_forwarding(&mut self, shared: &Shared) -> Option<CheckFailure> {
         let is_better =
             |node| shared.forwards_more(node, self.id) && self.can_take_all_vips(shared, node);
         let has_better_peer = self.ability.lvs.is_some()
@@ -295,7 +289,10 @@ impl Group {
         self.ability.peer_forwards_since = since;
         let (since, own) = since.zip(shared.forwarding(self.id))?;
         let is_confirmed = shared.now.since(since) >= own.check_round + shared.interval();
-        own.failures.first().filter(|_| is_confirmed).map(|it| format!("{VIP_LVS} ({it})"))
+        own.failures
+            .first()
+            .filter(|_| is_confirmed)
+            .map(|reason| BuiltInCheck::Lvs.failure(reason))
     }
 
     /// Whether a peer can be elected, and is expected to serve as many VIPs as this node.

@@ -15,7 +15,7 @@ impl Group {
     pub(crate) fn bridge_view(&self, shared: &Shared, now: Timestamp) -> BridgeView {
         let is_master = matches!(self.role, Role::Master(_));
         let is_leaving = self.handover.as_ref().is_some_and(|it| it.is_before_resignation());
-        let is_failing = health::fatal_reasons(&shared.config, &shared.checks, self.id).is_some()
+        let is_failing = health::fatal_failure(&shared.config, &shared.checks, self.id).is_some()
             || self.sheds_clients(shared);
 
         let mut successors: Vec<NodeId> =

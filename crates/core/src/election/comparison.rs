@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use vipward_faults::fault;
 
-use crate::cluster::health::{Check, brief};
+use crate::cluster::health::{Check, failure_of};
 use crate::cluster::shared::Shared;
 use crate::election::group::{Group, HOUR};
+use crate::protocol::check_failure::CheckFailure;
 use crate::protocol::comparison::{CheckReport, ComparativeMove, ComparisonReport, Passes};
 use crate::protocol::config::{CheckConfig, CheckEffect};
 use crate::protocol::event::CheckState;
@@ -93,7 +94,7 @@ impl Group {
     }
 
     /// The failing check that counts against this node because `peer` passes it.
-    fn failure_against(&self, shared: &Shared, peer: NodeId) -> Option<String> {
+    fn failure_against(&self, shared: &Shared, peer: NodeId) -> Option<CheckFailure> {
         let me = shared.config.me;
         let (_, received_at, _) = shared.peer(peer)?.beat.as_ref()?;
         let peer_passes = |name: &str| {
@@ -114,14 +115,14 @@ impl Group {
 
         let is_better = self.accepts_connections(shared, peer)
             && self.check_failing_only_on(shared, peer, me).is_none();
-        is_better.then(|| check.describe(config))
+        is_better.then(|| failure_of(&[(config, check)]))
     }
 
     /// Updates the comparison. Returns the failure for which this node must leave the group to a standby.
     ///
     /// The last master's passes make no standby unhealthy, so that the standby can replace it without delay.
     #[fault(ComparativeCheckIgnored = None)]
-    pub(super) fn compare_checks(&mut self, shared: &Shared) -> Option<String> {
+    pub(super) fn compare_checks(&mut self, shared: &Shared) -> Option<CheckFailure> {
         let me = shared.config.me;
         if let Some(elected) = self.elected.filter(|elected| elected.node != me)
             && std::mem::take(&mut self.comparison.is_yielding)
@@ -130,11 +131,12 @@ impl Group {
             self.comparison.yielded_to = Some((elected.term, shared.contents()));
         }
 
-        let failures: Vec<(NodeId, String)> = self
+        let failures: Vec<(NodeId, CheckFailure)> = self
             .standbys(shared, Some(me))
             .filter_map(|peer| Some((peer, self.failure_against(shared, peer)?)))
             .collect();
-        self.comparison.failure = failures.first().map(|(_, failure)| brief(failure));
+        self.comparison.failure =
+            failures.first().map(|(_, failure)| Arc::clone(&failure.description));
 
         let decisive = failures.into_iter().find(|(peer, _)| {
             self.sheds_clients(shared)

@@ -227,6 +227,28 @@ impl Group {
             })
     }
 
+    /// The elected master, if a voter has renewed its lease after the last heartbeat that reached this node.
+    #[fault(UnreachableMasterIsDown = None)]
+    pub(crate) fn master_of_other_voters(&self, shared: &Shared) -> Option<NodeId> {
+        let elected = self.elected.filter(|elected| {
+            elected.node != shared.config.me
+                && elected.term == self.term()
+                && elected.term > self.voter.resigned
+        })?;
+        let known = self.master.filter(|master| master.term == elected.term);
+        let known_until =
+            known.map(|master| master.last_seen_at + master.lease + shared.interval());
+
+        let is_renewed = self.answers.iter().flatten().any(|(answered_at, promised)| {
+            shared.now.since(*answered_at) <= shared.lease()
+                && promised.is_some_and(|promised| {
+                    (promised.node, promised.term) == (elected.node, elected.term)
+                        && Some(*answered_at + promised.left) > known_until
+                })
+        });
+        is_renewed.then_some(elected.node)
+    }
+
     /// The current master, if known: this node, or a peer that recently reported a valid lease.
     pub(crate) fn current_master(&self, shared: &Shared, now: Timestamp) -> Option<NodeId> {
         if let Role::Master(_) = self.role {

@@ -253,12 +253,16 @@ impl Group {
 }
 
 impl Shared {
-    /// Whether `voter` is reachable from `candidate` and able to vote, as far as this node knows.
-    pub(crate) fn can_get_vote(&self, candidate: NodeId, voter: NodeId) -> bool {
-        let reachable = match candidate == self.config.me {
+    /// Whether `voter` answers the requests of `candidate`, as far as this node knows.
+    pub(crate) fn hears(&self, candidate: NodeId, voter: NodeId) -> bool {
+        match candidate == self.config.me {
             true => self.is_reachable(self.now, voter) && !self.is_not_answering(voter),
             false => self.live_beat(candidate).is_some_and(|beat| beat.hears.contains(&voter)),
-        };
+        }
+    }
+
+    /// Whether `voter` is reachable from `candidate` and able to vote, as far as this node knows.
+    pub(crate) fn can_get_vote(&self, candidate: NodeId, voter: NodeId) -> bool {
         let is_listed = |it: &Membership| it.lists().all(|list| self.config.is_in(candidate, list));
         let accepts = match self.peer(voter).filter(|_| voter != self.config.me) {
             Some(peer) => {
@@ -266,7 +270,8 @@ impl Shared {
             }
             None => self.members.agreed && self.electorate.has(candidate),
         };
-        voter == candidate || reachable && accepts && self.config.is_member(voter)
+        voter == candidate
+            || self.hears(candidate, voter) && accepts && self.config.is_member(voter)
     }
 
     /// Whether enough voters are reachable and able to vote for this node.

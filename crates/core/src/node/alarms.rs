@@ -49,6 +49,11 @@ impl Node {
         now.since(self.shared.started) < self.shared.lease() * 3
     }
 
+    /// Whether this node knows enough about the cluster to page for its quorum or its service.
+    fn may_page(&self, now: Timestamp) -> bool {
+        !self.is_new(now) && !self.shared.awaits_addition()
+    }
+
     /// Updates the alarms about unreachable voters, and about groups without an eligible candidate.
     pub(super) fn update_redundancy_alarms(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let settling = self.is_new(now);
@@ -60,15 +65,17 @@ impl Node {
                 !self.shared.is_reachable(now, *peer)
                     || self.has_just_returned(*peer) && self.shared.is_not_answering(*peer)
             })
+            .filter(|peer| self.shared.pending_addition() != Some(*peer))
             // A node that announced its restart does not count as lost yet.
             .filter(|peer| !self.groups.iter().any(|group| group.is_reserved_for(now, *peer)))
             .map(|peer| self.shared.config.name(peer).to_owned())
             .collect();
         let lost = self.redundancy_message(&silent).filter(|_| !settling);
-        let alone = !self.shared.has_quorum(now) && !settling;
+        let may_page = self.may_page(now);
+        let alone = !self.shared.has_quorum(now) && may_page;
 
         let groups = self.groups.iter().map(|group| {
-            let no_candidate = self.why_no_candidate(group, now).filter(|_| !settling);
+            let no_candidate = self.why_no_candidate(group, now).filter(|_| may_page);
             // A returning node needs a moment to learn of the current master.
             let alarm_delay = self.shared.lease().max(self.rollout_delay(group.id));
             (group.id, no_candidate, alarm_delay, alone.then(|| self.is_cut_off(group, now)))
@@ -106,12 +113,11 @@ impl Node {
 
     /// Raises `not-serving` and `no-standby`.
     pub(super) fn update_service_alarms(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let settling = self.is_new(now);
+        let may_page = self.may_page(now);
         let judged = self.groups.iter().map(|group| {
-            let problems = if settling {
-                ServiceProblems::default()
-            } else {
-                self.service_problems(group, now)
+            let problems = match may_page {
+                true => self.service_problems(group, now),
+                false => ServiceProblems::default(),
             };
             (group.id, problems, self.rollout_delay(group.id))
         });
@@ -163,7 +169,8 @@ impl Node {
         } else if owner
             && matches!(&finding, Finding::AtRisk { holder, risk: Risk::NoStandby, .. } if *holder == me)
         {
-            let is_planned = |node| self.is_absence_planned(node);
+            let is_planned =
+                |node| self.is_absence_planned(node) || shared.pending_addition() == Some(node);
             let planned =
                 self.standby_readiness(group, Some(me)).iter().all(|it| match &it.obstacle {
                     Some(Obstacle::NoMajority { missing }) if !missing.is_empty() => {
@@ -172,10 +179,7 @@ impl Node {
                     Some(_) | None => is_planned(it.node),
                 });
             let severity = if planned { Severity::Ticket } else { Severity::Page };
-            // A group with a single load balancer never has a standby, so it raises no `no-standby` alarm.
-            if group.standbys(shared, Some(me)).next().is_some() {
-                problems.no_standby = Some((self.verdict_message(group, now), severity));
-            }
+            problems.no_standby = Some((self.verdict_message(group, now), severity));
         }
 
         problems

@@ -3,6 +3,7 @@
 use crate::cluster::members::Members;
 use crate::protocol::voters::Membership;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::cluster::commands::reply;
 use crate::cluster::electorate::Electorate;
@@ -76,8 +77,13 @@ impl Node {
             return refusals;
         }
 
-        refusals.extend(shared.refusal(&new.voters()));
-        if refusals.is_empty() && shared.members.agreed {
+        let voters = new.voters();
+        refusals.extend(shared.refusal(&voters).map(|refusal| match shared.pending_addition() {
+            Some(added) => text::reload::addition_unfinished(shared.config.name(added), &refusal),
+            None => refusal,
+        }));
+        let is_addition = shared.members.active.is_extended_by(&voters);
+        if refusals.is_empty() && shared.members.agreed && !is_addition {
             refusals.extend(self.majority_refusal(new));
         }
         refusals.extend(self.group_removal_refusals(new));
@@ -177,16 +183,16 @@ impl Node {
         let settling = self.shared.interval() * CHANGE_ALARM_HEARTBEATS;
         let Members { wanted, active, since_time, wanted_since, awaits_arbiter, .. } =
             &self.shared.members;
-        let alone = *awaits_arbiter && now.since(*wanted_since) >= settling;
-        let alone = alone.then(|| text::alarms::CHANGE_AWAITS_ARBITER.to_owned());
-        let refusal = active
-            .change_to(wanted)
-            .err()
-            .filter(|_| self.shared.missed_changes(wanted).is_none())
-            .or(alone);
+        let deferral = awaits_arbiter
+            .then(|| text::alarms::CHANGE_AWAITS_ARBITER.to_owned())
+            .or_else(|| self.why_addition_deferred())
+            .filter(|_| now.since(*wanted_since) >= settling);
+        let refusal =
+            active.change_to(wanted).err().filter(|_| self.shared.missed_changes(wanted).is_none());
         let missing = self.shared.missing_report().filter(|_| !active.is_settled());
-        let changing = missing.is_some() || refusal.is_some();
-        let changing = changing && now.since(*since_time) >= settling;
+        let changing = (refusal.or(deferral).as_deref().map(text::alarms::membership_inactive))
+            .or_else(|| missing.as_deref().map(text::alarms::membership_changing))
+            .filter(|_| now.since(*since_time) >= settling);
 
         let refused_by =
             self.shared.refusals(settling).filter(|(_, differs)| *differs == Mismatch::List);
@@ -194,10 +200,7 @@ impl Node {
         let refused_by = refused_by.collect::<Vec<_>>().join(", ");
 
         let mut cx = Cx { now, shared: &mut self.shared, out };
-        cx.alarm(AlarmName::VotersChanging, changing, || match refusal {
-            Some(refusal) => text::alarms::membership_inactive(&refusal),
-            None => text::alarms::membership_changing(&missing.unwrap_or_default()),
-        });
+        cx.alarm_after(AlarmName::VotersChanging, Duration::ZERO, changing);
         cx.alarm(AlarmName::Unlisted, !refused_by.is_empty(), || {
             text::alarms::unlisted(&refused_by)
         });

@@ -3,6 +3,7 @@
 mod alarms;
 mod arbiter_answers;
 mod bootstrap;
+mod clearance;
 mod commands;
 mod config_history;
 mod degradation;
@@ -159,12 +160,13 @@ impl Node {
             }
             Input::CheckSuspicion { check, suspicion } => {
                 if let Some(check) = self.shared.checks.get_mut(check.index()) {
-                    check.suspicion = suspicion.map(|it| (it, now));
+                    check.record_suspicion(now, suspicion);
                 }
             }
-            Input::CheckReason { check, reason } => {
+            Input::CheckReason { check, reason, is_runnable } => {
                 if let Some(check) = self.shared.checks.get_mut(check.index()) {
                     check.reason = reason.map(|reason| brief(&reason));
+                    check.is_runnable = is_runnable;
                 }
             }
             Input::CallFinished { call, outcome, request_id, took } => {

@@ -57,7 +57,10 @@ impl Node {
                 .collect(),
             checks: shared.checks.iter().map(|check| (check.state, check.since)).collect(),
             arbiter_write_budget: WriteBudget::of(&shared.config),
-            failing: self.groups.iter().find_map(|group| shared.fatal_reasons(group.id)),
+            failing: self
+                .groups
+                .iter()
+                .find_map(|group| Some(shared.fatal_failure(group.id)?.description)),
             preflight_problems: shared
                 .preflight
                 .iter()
@@ -251,6 +254,7 @@ fn peer_status(shared: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> Pe
 /// A peer's failing fatal check, or else a comparative check that is not passing there.
 fn failing_check(group: &GroupBeat) -> Option<Arc<str>> {
     let comparative = group.comparison.checks.iter().find(|check| !check.is_passing);
-    let described = group.failing.as_ref().or(group.comparison.failure.as_ref());
+    let fatal = group.failing.as_ref().map(|failure| &failure.description);
+    let described = fatal.or(group.comparison.failure.as_ref());
     described.or(comparative.map(|check| &check.name)).cloned()
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use vipward_faults::fault;
 
 use super::Node;
-use crate::cluster::health;
-use crate::election::ability::VIP_CLAIM;
 use crate::election::group::Group;
 use crate::protocol::alarm::AlarmName;
+use crate::protocol::check_failure::{BuiltInCheck, CheckFailure};
+use crate::protocol::clearance::Clearance;
 use crate::protocol::event::{CheckState, OwnershipName};
 use crate::protocol::message::{AlarmSummary, GroupBeat};
 use crate::protocol::types::{GroupId, Holder, NodeId, Timestamp};
@@ -31,16 +31,36 @@ impl Node {
         let able = self.standby_readiness(group, self.master(group, now));
         let next = able.first().filter(|it| it.obstacle.is_none()).map(|it| it.node);
         let mut finding = self.assess(group, next, now);
+        let departing = self.departing_nodes(group);
+        let mut clearance =
+            if departing.is_empty() { finding.clearance() } else { Clearance::AwaitsMaster };
+
         if let Finding::Ok { holder, .. } | Finding::AtRisk { holder, .. } = finding
             && (self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
                 || holder == self.shared.config.me && self.all_peer_probes_fail(group))
         {
             finding = Finding::Down(Outage::ProbeFails { holder });
+            clearance = clearance.max(finding.clearance());
         }
-        let advice = self.advice(group, &finding, &able, now);
+
+        let mut advice = self.advice(group, &finding, &able, now);
+        if let Some(holder) = finding.served_by().filter(|_| clearance != Clearance::Granted) {
+            advice.safe = Some(self.caution_against_stop(group, holder, &departing).into());
+        }
+
         let sentence = self.sentence(group, &finding, now).into();
         let (why, remedy, safe) = (advice.why, advice.remedy, advice.safe);
-        Verdict { group: group.id, finding, sentence, why, remedy, safe, able }
+        Verdict {
+            group: group.id,
+            finding,
+            clearance,
+            departing,
+            sentence,
+            why,
+            remedy,
+            safe,
+            able,
+        }
     }
 
     /// Whether every reachable peer that can probe reports `vip-unreachable`. The master cannot probe its own VIP.
@@ -57,8 +77,9 @@ impl Node {
 
     /// Assesses a group's health, given that `next` is the standby that would take over if the master failed.
     pub(super) fn assess(&self, group: &Group, next: Option<NodeId>, now: Timestamp) -> Finding {
-        if self.is_cut_off(group, now) {
-            let refusals = || self.shared.refusals(Duration::ZERO);
+        let refusals = || self.shared.refusals(Duration::ZERO);
+        let is_unlisted = self.shared.awaits_addition() && refusals().next().is_some();
+        if is_unlisted || self.is_cut_off(group, now) {
             let Some((_, differs)) = refusals().next() else {
                 return Finding::CutOff { holder: self.holder(group, None) };
             };
@@ -97,78 +118,91 @@ impl Node {
         }
 
         let (holder, service) = (master, self.service(group, master));
-        match next {
-            Some(_) if master == self.shared.config.me && self.has_stalled_workers(group) => {
-                Finding::AtRisk { holder, service, risk: Risk::StalledWorkers }
-            }
-            Some(_) if self.has_alarm(master, AlarmName::LvsTooFew) => {
-                Finding::AtRisk { holder, service, risk: Risk::TooFewServers }
-            }
-            Some(_) if group.damping.until() > self.shared.now => {
-                Finding::AtRisk { holder, service, risk: Risk::Damped }
-            }
-            Some(_)
-                if group.ownership.cloud_addresses() > 0
-                    && self.are_calls_failing(group, master) =>
-            {
-                Finding::AtRisk { holder, service, risk: Risk::Unverified }
-            }
-            Some(next) if self.shared.certificate_expired_only_on(master, next).is_some() => {
-                Finding::AtRisk { holder, service, risk: Risk::ExpiredCertificate { next } }
-            }
-            Some(next) => match self.weighted_risk(group, master, next) {
-                Some(risk) => Finding::AtRisk { holder, service, risk },
-                None => Finding::Ok { holder, service, next },
-            },
-            None => Finding::AtRisk { holder, service, risk: Risk::NoStandby },
+        match (self.strictest_risk(group, master, next), next) {
+            (None, Some(next)) => Finding::Ok { holder, service, next },
+            (risk, _) => Finding::AtRisk { holder, service, risk: risk.unwrap_or(Risk::NoStandby) },
         }
     }
 
-    /// Whether a stall on this node continues, and has lasted long enough to raise an alarm (rule: hung worker).
-    fn has_stalled_workers(&self, group: &Group) -> bool {
+    /// Of the risks for a group that `master` serves, the one that most restricts the operator. The lack of a standby
+    /// hides all others, because it is what pages.
+    fn strictest_risk(&self, group: &Group, master: NodeId, next: Option<NodeId>) -> Option<Risk> {
         let shared = &self.shared;
-        shared.alarms.contains_key(&AlarmName::CheckBlind)
-            && health::suspicion(&shared.config, &shared.checks, group.id, shared.now).is_some()
-    }
+        let Some(next) = next else { return Some(self.risk_without_standby(group, master)) };
 
-    /// The risk from a weighted check that does not pass on the master, or from weaker standbys.
-    fn weighted_risk(&self, group: &Group, master: NodeId, next: NodeId) -> Option<Risk> {
-        let shared = &self.shared;
-        if let Some(to) = group.healthier_standby(shared, master) {
-            return Some(Risk::FailoverDue { to });
-        }
-
+        let is_unverified =
+            group.ownership.cloud_addresses() > 0 && self.are_calls_failing(group, master);
         let is_sound = |node| {
             !group.is_weaker(shared, node, master)
                 && (node == next || group.obstacle(shared, node, Some(master)).is_none())
         };
-        (!group.standbys(shared, Some(master)).any(is_sound))
-            .then_some(Risk::WeakerStandby { next })
+        let has_sound_standby = group.standbys(shared, Some(master)).any(is_sound);
+        let expired_certificate = shared.certificate_expired_only_on(master, next);
+
+        let risks = [
+            self.is_stalled(group, master).then_some(Risk::StalledWorkers),
+            is_unverified.then_some(Risk::Unverified),
+            (group.damping.until() > shared.now).then_some(Risk::Damped),
+            (!has_sound_standby).then_some(Risk::WeakerStandby { next }),
+            self.has_alarm(master, AlarmName::LvsTooFew).then_some(Risk::TooFewServers),
+            expired_certificate.map(|_| Risk::ExpiredCertificate { next }),
+            group.healthier_standby(shared, master).map(|to| Risk::FailoverDue { to }),
+        ];
+        risks.into_iter().flatten().min_by_key(|risk| Reverse(risk.clearance()))
     }
 
-    /// Assesses a group whose master does not own all VIPs. While the master's claims fail, the last known owner may
-    /// still serve the clients.
-    fn assess_unclaimed(&self, group: &Group, master: NodeId) -> Finding {
+    fn risk_without_standby(&self, group: &Group, holder: NodeId) -> Risk {
+        match group.standbys(&self.shared, Some(holder)).next() {
+            Some(_) => Risk::NoStandby,
+            None if self.master(group, self.shared.now).is_some() => Risk::SingleBalancer,
+            None => Risk::NoMaster,
+        }
+    }
+
+    pub(super) fn is_stalled(&self, group: &Group, node: NodeId) -> bool {
+        match node == self.shared.config.me {
+            true => self.shared.is_stalled(group.id),
+            false => self.group_beat(group, node).is_some_and(|beat| beat.stalled),
+        }
+    }
+
+    /// Whether there is evidence that `node` answers the clients that the cloud delivers to it.
+    fn answers_clients(&self, group: &Group, node: NodeId) -> bool {
         let shared = &self.shared;
-        let is_last_owner = |node| match group.ownership.is_claim_unrefuted(master) {
-            true => node == master,
-            false => group.ownership.was_last_seen_at(node),
+        let built_in = self.failing(group.id, node).and_then(|failure| failure.built_in());
+
+        !group.allow_rule.is_used()
+            && (node == shared.config.me || shared.is_reachable(shared.now, node))
+            && (!self.fails(group, node) || built_in == Some(BuiltInCheck::Claim))
+            && group.comparison_of(shared, node).failure.is_none()
+            && self.has_vips_configured(group, node)
+    }
+
+    /// A last known owner of the cloud VIPs, preferably not `master`, if every such owner answers its clients.
+    fn serving_owner(&self, group: &Group, master: Option<NodeId>) -> Option<NodeId> {
+        let owners = group.ownership.last_holders().map(|holder| match holder? {
+            Holder::Node(node) => self.answers_clients(group, *node).then_some(*node),
+            Holder::Outside(_) => None,
+        });
+        owners.collect::<Option<Vec<_>>>()?.into_iter().min_by_key(|node| Some(*node) == master)
+    }
+
+    /// Assesses a group whose master does not own all VIPs. Their last known owner may still serve the clients.
+    #[fault(MoveIsDown: has_lost_vip = true)]
+    fn assess_unclaimed(&self, group: &Group, master: NodeId) -> Finding {
+        let ownership = &group.ownership;
+        let is_stuck = ownership.cloud_addresses() > 0 && self.are_calls_failing(group, master);
+        // A master that withdraws its own report of ownership knows more than this node does.
+        let has_lost_vip = ownership.reported_term == Some(group.term());
+
+        let server = if is_stuck && ownership.is_claim_unrefuted(master) {
+            self.answers_clients(group, master).then_some(master)
+        } else {
+            self.serving_owner(group, Some(master)).filter(|_| is_stuck || !has_lost_vip)
         };
-        let serves = |node: &NodeId| {
-            let only_claims_fail =
-                self.failing(group.id, *node).is_some_and(|it| it.starts_with(VIP_CLAIM));
-            is_last_owner(*node)
-                && (*node == shared.config.me || shared.is_reachable(shared.now, *node))
-                && (!self.fails(group, *node) || only_claims_fail)
-                && group.comparison_of(shared, *node).failure.is_none()
-                && self.has_vips_configured(group, *node)
-        };
-        let is_stuck = group.ownership.cloud_addresses() > 0
-            && !group.allow_rule.is_used()
-            && self.are_calls_failing(group, master);
-        if let Some(holder) = shared.config.members().filter(|_| is_stuck).find(serves) {
-            let (service, risk) = (self.service(group, holder), Risk::ClaimsFail { master });
-            return Finding::AtRisk { holder, service, risk };
+        if let Some(holder) = server {
+            let risk = if is_stuck { Risk::ClaimsFail { master } } else { Risk::Moving { master } };
+            return Finding::AtRisk { holder, service: self.service(group, holder), risk };
         }
 
         let mut last_known = group.ownership.last_holders().flatten();
@@ -198,7 +232,15 @@ impl Node {
             return Finding::AtRisk { holder, service, risk: Risk::Restarts };
         }
 
-        let shown = self.holder(group, None);
+        // That master reports its own outages, and this node's last heartbeat from it is outdated.
+        if let Some(holder) = group.master_of_other_voters(&self.shared) {
+            let (service, risk) = (ServiceHealth::Unknown, Risk::MasterUnreachable);
+            return Finding::AtRisk { holder, service, risk };
+        }
+
+        // During an election, the former master stops reporting that it owns the VIPs.
+        let last_owner = || next.and(self.serving_owner(group, None)).map(Holder::Node);
+        let shown = self.holder(group, None).or_else(last_owner);
         let reachable =
             |node: NodeId| node == self.shared.config.me || self.shared.is_reachable(now, node);
         match shown {
@@ -214,7 +256,10 @@ impl Node {
                 Finding::Down(Outage::NotConfigured { holder })
             }
             Some(Holder::Node(holder)) if reachable(holder) => {
-                let risk = if next.is_some() { Risk::NoMaster } else { Risk::NoStandby };
+                let risk = match next {
+                    Some(_) => Risk::NoMaster,
+                    None => self.risk_without_standby(group, holder),
+                };
                 Finding::AtRisk { holder, service: self.service(group, holder), risk }
             }
             holder => Finding::Down(Outage::NoMaster { holder, next }),
@@ -288,14 +333,16 @@ impl Node {
         read.chain(reported).find(|holder| except.is_none_or(|node| *holder != Holder::Node(node)))
     }
 
-    /// Whether a fatal check fails on `node`. Returns `false` for a peer that is restarting its daemon as master: it
-    /// reports itself as unhealthy, but keeps serving.
+    /// Whether a fatal check fails on `node`. A peer whose daemon is stopping or restarting reports itself as
+    /// unhealthy, but keeps serving.
     pub(super) fn fails(&self, group: &Group, node: NodeId) -> bool {
         if node == self.shared.config.me {
             return !self.shared.is_healthy(group.id);
         }
-        self.group_beat(group, node)
-            .is_some_and(|beat| !beat.healthy && beat.hold.is_none_or(|hold| hold.node != node))
+        self.group_beat(group, node).is_some_and(|beat| {
+            let is_leaving = beat.stopping || beat.hold.is_some_and(|hold| hold.node == node);
+            !beat.healthy && (beat.failing.is_some() || !is_leaving)
+        })
     }
 
     /// The health of the load balancer on `node`, given that no fatal check fails. All load balancers have the same
@@ -365,9 +412,9 @@ impl Node {
     }
 
     /// The failing fatal checks of a node, as it last reported them.
-    pub(super) fn failing(&self, group: GroupId, node: NodeId) -> Option<Arc<str>> {
+    pub(super) fn failing(&self, group: GroupId, node: NodeId) -> Option<CheckFailure> {
         if node == self.shared.config.me {
-            return self.shared.fatal_reasons(group);
+            return self.shared.fatal_failure(group);
         }
         self.shared.peer(node)?.group(group)?.1.failing.clone()
     }

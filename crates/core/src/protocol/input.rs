@@ -140,6 +140,8 @@ pub enum Input {
         check: CheckId,
         /// A short reason from the last run; `None` if the check passes.
         reason: Option<Arc<str>>,
+        /// Whether the check's program could be started.
+        is_runnable: bool,
     },
     /// A cloud call finished, or was not sent.
     CallFinished {
@@ -288,10 +290,6 @@ pub enum Input {
     /// The cloud's ID of the network interface that receives this node's VIPs.
     OwnInterface(Arc<str>),
 }
-
-/// The phrase in a check's failure reason which shows that its program could not be started. Such a failure reveals
-/// nothing about the load balancer.
-pub const CHECK_NOT_RUNNABLE: &str = "cannot be run";
 
 /// Why a node rejects a peer's messages.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::protocol::alarm::Severity;
 use crate::protocol::arbiter::ArbiterReport;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
+use crate::protocol::check_failure::CheckFailure;
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::comparison::ComparisonReport;
 use crate::protocol::history::{ChangedSide, Revision};
@@ -157,8 +158,12 @@ pub struct GroupBeat {
     pub priority: Option<Priority>,
     /// Whether no fatal check prevents the sender from becoming master.
     pub healthy: bool,
-    /// The failing fatal check, with a short reason.
-    pub failing: Option<Arc<str>>,
+    /// The failing fatal checks.
+    pub failing: Option<CheckFailure>,
+    /// Whether the sender's load balancer has stalled for longer than a busy one would, although no check fails yet.
+    pub stalled: bool,
+    /// Whether the sender is a former master that may still receive the group's traffic (rule: departure).
+    pub departing: bool,
     /// The total weight of the sender's checks that are not passing (rule: weaker standby). Zero from an earlier release.
     pub failing_weight: u32,
     /// The state of the sender's comparative checks.

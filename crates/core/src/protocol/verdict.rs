@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::protocol::clearance::Clearance;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{CheckId, GroupId, Holder, NodeId, Priority, Standing};
 
@@ -52,6 +53,10 @@ pub struct Verdict {
     pub group: GroupId,
     /// The group's health, in structured form.
     pub finding: Finding,
+    /// Whether an operator may go on.
+    pub clearance: Clearance,
+    /// The former masters that may still receive the group's traffic.
+    pub departing: Vec<NodeId>,
     /// The assessment in one sentence. It names the VIPs by IP address if known, and otherwise by group name.
     pub sentence: Arc<str>,
     /// The causes of the group's health status, one sentence each.
@@ -176,6 +181,15 @@ pub enum Outage {
 pub enum Risk {
     /// No other load balancer can take over.
     NoStandby,
+    /// The group has no other load balancer.
+    SingleBalancer,
+    /// A new master is claiming the VIPs, and their last known owner still serves them.
+    Moving {
+        /// The new master.
+        master: NodeId,
+    },
+    /// The master's heartbeats do not reach this node, but they still reach a different voter.
+    MasterUnreachable,
     /// There is no master yet.
     NoMaster,
     /// The master's daemon is restarting, and voters will elect no other node in the meantime.

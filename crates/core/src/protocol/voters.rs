@@ -125,6 +125,14 @@ impl Membership {
         std::iter::once(&self.voters).chain(&self.former)
     }
 
+    /// Whether `new` only adds one node. Reverting an unfinished removal is no addition, because that node still counts.
+    pub(crate) fn is_extended_by(&self, new: &Voters) -> bool {
+        new.len() == self.voters.len() + 1
+            && !new.have_arbiter()
+            && self.voters.iter().all(|(name, at)| new.has(name, at))
+            && !self.former.contains(new)
+    }
+
     /// Whether the membership change in progress removes or replaces the voter called `name`.
     pub(crate) fn removes(&self, name: &str) -> bool {
         self.former.iter().any(|list| list.0.get(name).is_some_and(|at| !self.voters.has(name, at)))

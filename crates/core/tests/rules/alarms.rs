@@ -22,7 +22,7 @@ fn settled() -> Net {
 
 fn check(net: &mut Net, node: NodeId, passed: bool) {
     let reason = (!passed).then(|| "status 503".into());
-    net.input(node, Input::CheckReason { check: NGINX, reason });
+    net.input(node, Input::CheckReason { check: NGINX, reason, is_runnable: true });
     net.input(node, Input::CheckResult { check: NGINX, passed });
 }
 

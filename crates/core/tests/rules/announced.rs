@@ -10,7 +10,7 @@ use crate::outputs::*;
 use crate::starting_states::*;
 use crate::storage::pair;
 
-fn announced(me: NodeId) -> Config {
+pub(crate) fn announced(me: NodeId) -> Config {
     with(config(me), |config| {
         config.groups[0].addresses = vec![AddressKind::Announced];
         config.groups[0].on_isolation = OnIsolation::Release;

@@ -95,7 +95,14 @@ fn only_failing_checks_are_reported_as_already_failed() {
     net.input(B, Input::Maintenance { id: OperatorId(1), node: B, on: true });
     net.run(H * 4);
     for check in [CheckId(0), CheckId(3)] {
-        net.input(A, Input::CheckReason { check, reason: Some("bad host and port (443)".into()) });
+        net.input(
+            A,
+            Input::CheckReason {
+                check,
+                reason: Some("bad host and port (443)".into()),
+                is_runnable: true,
+            },
+        );
         net.input(A, Input::CheckResult { check, passed: false });
     }
     net.run(H * 4);

@@ -390,6 +390,8 @@ impl Rig {
                 priority: configured.map(|own| beat.priority.map_or(own, priority)),
                 healthy: beat.healthy,
                 failing: None,
+                stalled: false,
+                departing: false,
                 holds: beat.holds,
                 unserved: false,
                 mastered: beat.mastered.filter(|_| group == WEB),

@@ -23,7 +23,7 @@ pub(crate) fn checked(me: NodeId) -> Config {
     })
 }
 
-fn settled(configs: [Config; 3]) -> Net {
+pub(crate) fn settled(configs: [Config; 3]) -> Net {
     let mut net = Net::new(configs);
     check(&mut net, &[A, B], true);
     net.run(H * 20);
@@ -31,13 +31,13 @@ fn settled(configs: [Config; 3]) -> Net {
     net
 }
 
-fn check(net: &mut Net, nodes: &[NodeId], passed: bool) {
+pub(crate) fn check(net: &mut Net, nodes: &[NodeId], passed: bool) {
     for node in nodes {
         net.input(*node, Input::CheckResult { check: NGINX, passed });
     }
 }
 
-fn verdict(net: &Net, node: NodeId) -> Verdict {
+pub(crate) fn verdict(net: &Net, node: NodeId) -> Verdict {
     net.node_status(node).verdict.remove(0)
 }
 
@@ -118,7 +118,7 @@ fn too_few_real_servers_are_reported_as_risk_on_every_node() {
     assert_eq!((net.masters(), net.holder()), (vec![A], Some(A)));
 }
 
-fn fail_preflight(net: &mut Net, node: NodeId) {
+pub(crate) fn fail_preflight(net: &mut Net, node: NodeId) {
     let problems = vec!["ec2:AssociateAddress is not permitted".into()];
     net.input(node, Input::Preflight { problems });
 }
@@ -641,8 +641,7 @@ fn master_is_at_risk_while_it_waits_for_a_stalled_worker() {
     };
     assert!(!is_at_risk(&mut net, Some(Suspicion::SomeWorkers)), "the stall is still brief");
 
-    let problems = vec!["some workers hang".into()];
-    net.input(A, Input::Problems { with: ProblemSource::ExcusedChecks, problems });
+    is_at_risk(&mut net, Some(Suspicion::SomeWorkers));
     assert!(is_at_risk(&mut net, Some(Suspicion::SomeWorkers)));
     assert!(!is_at_risk(&mut net, None));
 }

@@ -11,14 +11,14 @@ use crate::rejoin_fixture::OTHER;
 use crate::starting_states::*;
 
 /// The node that the tests add to the three-node cluster. It gets the highest node ID, whatever its name.
-const D: NodeId = NodeId(3);
+pub(crate) const D: NodeId = NodeId(3);
 
 fn node(name: &str, at: &str, witness: bool) -> NodeConfig {
     NodeConfig { name: name.into(), at: at.into(), witness, links: 1, gone: false }
 }
 
 /// `lb-0`, a third load balancer, is added.
-fn added(config: Config) -> Config {
+pub(crate) fn added(config: Config) -> Config {
     with(config, |config| {
         config.nodes.push(node("lb-0", "lb-0:7400", false));
         config.groups[0].priorities.push(Some(priority(50)));
@@ -50,6 +50,22 @@ fn reload(rig: &mut Rig, config: Config) -> Vec<Output> {
     rig.input(Input::Reload(config))
 }
 
+/// Reloads the node with `config`, whose last node is new. That node reports that it has joined, so the
+/// addition becomes active.
+fn add_running_node(rig: &mut Rig, config: Config) -> Vec<Output> {
+    let (answering, lists) = (rig.answering.clone(), rig.lists.clone());
+    let new = config.members().last().unwrap();
+    let joint = Membership { voters: config.voters(), former: vec![rig.config.voters()] };
+    rig.answering.clear();
+    let mut out = reload(rig, config);
+
+    rig.lists.insert(new, joint);
+    let answer = rig.renewing(new, &last_beat(&out).unwrap());
+    out.extend(rig.input(answer));
+    (rig.answering, rig.lists) = (answering, lists);
+    out
+}
+
 /// The cluster memberships (voter lists) that took effect according to the events in `out`.
 fn changes(out: &[Output]) -> Vec<Membership> {
     let changes = out.iter().filter_map(|output| {
@@ -78,7 +94,7 @@ fn restarting_master_waits_for_quorum_of_new_voter_list_to_reserve_its_role() {
     let input = rig.renewing(W, &beat);
     assert!(!stopped(&rig.input(input)), "lb-b has one interval to respond");
     let config = added((*rig.config).clone());
-    let mut out = reload(&mut rig, config);
+    let mut out = add_running_node(&mut rig, config);
     out.extend(rig.pass(H));
     assert!(!stopped(&out), "two of four voters are not a quorum");
 }
@@ -91,10 +107,15 @@ fn drifted_node_does_not_wait_for_a_peer_that_lacks_a_quorum_of_its_new_voters()
     net.kill(D);
     net.run(H * 200);
 
-    // Only the master lists the new node, which answers its heartbeats but cannot join.
+    // Only the master counts the new node, as release 0.3.0 would. That node answers its heartbeats, but cannot join.
     net.start(D);
     net.reload(B, OTHER);
-    assert_eq!(net.try_reload(A, added(config(A))), Vec::<String>::new());
+    net.run(H * 5);
+    let membership = net.membership(A).unwrap().change_to(&added(config(A)).voters()).ok();
+    net.kill(A);
+    net.set_disk(A, PersistentState { membership, ..net.disk(A).unwrap() });
+    net.set_config(A, added(config(A)));
+    net.start(A);
     net.run(H * 20);
     assert_eq!(net.masters(), [A]);
 
@@ -127,7 +148,7 @@ fn reload_may_change_only_one_voter() {
 fn new_voter_list_takes_effect_once_on_disk() {
     let mut rig = master();
     rig.writes = false;
-    let out = reload(&mut rig, added(config(A)));
+    let out = add_running_node(&mut rig, added(config(A)));
     assert_eq!(changes(&out), []);
     let Some(Output::Persist(ordered)) =
         out.iter().find(|output| matches!(output, Output::Persist(_)))
@@ -148,14 +169,14 @@ fn quorum_during_voter_change_needs_majority_of_old_and_new_list() {
     rig.answering = vec![B];
     rig.pass(LEASE * 2);
     assert_eq!(rig.role(), RoleName::Master);
-    // Two of four voters are not a quorum, so adding a voter is refused while the witness is unreachable.
-    let [refusal] = &rig.node.reload_refusals(&added(config(A)))[..] else {
+    // Without lb-b, this node would be alone.
+    let [refusal] = &rig.node.reload_refusals(&removed(config(A), B))[..] else {
         panic!("expected one refusal")
     };
     assert!(refusal.contains("witness"), "{refusal}");
     rig.answering = vec![B, W];
     rig.pass(H * 2);
-    reload(&mut rig, added(config(A)));
+    add_running_node(&mut rig, added(config(A)));
     rig.pass(LEASE * 2);
     assert_eq!(rig.role(), RoleName::Master);
     rig.answering = vec![B];
@@ -208,7 +229,7 @@ fn existing_voter_can_confirm_end_of_membership_change_but_added_node_cannot() {
     let still = Membership { former: vec![config(A).voters()], ..over.clone() };
     for (from, ends) in [(B, true), (D, false)] {
         let mut rig = master();
-        reload(&mut rig, added(config(A)));
+        add_running_node(&mut rig, added(config(A)));
         rig.lists = [(B, still.clone()), (from, over.clone())].into();
         rig.answering = vec![B, from];
         let out = rig.pass(H * 3);
@@ -222,7 +243,7 @@ fn existing_voter_can_confirm_end_of_membership_change_but_added_node_cannot() {
 fn voter_that_lost_its_disk_cannot_confirm_membership_change() {
     // During a membership change, a voter that lost its disk reports the voter list from its configuration file.
     let mut rig = master();
-    reload(&mut rig, added(config(A)));
+    add_running_node(&mut rig, added(config(A)));
     rig.lists = [(B, Membership::settled(added(config(A)).voters()))].into();
     rig.answering = vec![B];
     rig.agreed = false;
@@ -250,7 +271,7 @@ fn unfinished_voter_change_does_not_block_next_change() {
         config.groups[0].priorities =
             vec![Some(priority(200)), Some(priority(100)), None, None, Some(priority(50))];
     });
-    let out = reload(&mut rig, further.clone());
+    let out = add_running_node(&mut rig, further.clone());
     assert_eq!(changes(&out)[0].former, both);
     all_report(&mut rig);
     let out = rig.pass(H * 3);
@@ -314,7 +335,7 @@ fn old_voter_list_stays_active_if_majority_of_old_voters_were_replaced() {
 #[test]
 fn candidate_gets_no_vote_unless_it_is_in_every_active_voter_list() {
     let mut rig = free_witness();
-    reload(&mut rig, added(config(W)));
+    add_running_node(&mut rig, added(config(W)));
     let denial = rig.expect_denial(D, 9);
     assert_eq!(denial.reason, DenialReason::NotAMember);
     assert!(!denial.left.is_zero(), "the denial must tell the candidate when to retry");
@@ -399,7 +420,7 @@ fn membership_change_completes_if_peer_has_already_moved_on_to_next_change() {
         (Membership { voters: config(A).voters(), former: vec![now.clone()] }, false),
     ] {
         let mut rig = master();
-        reload(&mut rig, added(config(A)));
+        add_running_node(&mut rig, added(config(A)));
         rig.lists.insert(B, of_b.clone());
         rig.answering = vec![B, W];
         let out = rig.pass(H * 3);
@@ -423,7 +444,7 @@ fn first_of_two_pending_voter_changes_ends_when_original_voter_reports_it_done()
         rig.answering = vec![B, D];
         rig.lists = [(B, still.clone()), (D, still.clone())].into();
         rig.pass(H * 2);
-        reload(&mut rig, added(replaced(config(A))));
+        add_running_node(&mut rig, added(replaced(config(A))));
         rig.lists = [(from, reported.clone())].into();
         rig.answering = vec![from];
         // This node drops the first voter list only if lb-b, which is in every list, has dropped it.
@@ -593,7 +614,7 @@ fn voter_list_is_not_written_while_previous_write_is_pending() {
     // The operator reverts to the old voter list while the disk write of the new list is pending.
     let mut rig = master();
     rig.writes = false;
-    let out = reload(&mut rig, added(config(A)));
+    let out = add_running_node(&mut rig, added(config(A)));
     let [Some(first)] = &written(&out)[..] else { panic!("one list") };
     let ordered = persists(&out).next().unwrap().clone();
     let former = with(added(config(A)), |config| config.nodes[D.index()].gone = true);

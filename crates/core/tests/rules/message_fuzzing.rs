@@ -114,6 +114,8 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                     priority: rng.priority(),
                     healthy: rng.b(),
                     failing: None,
+                    stalled: rng.b(),
+                    departing: rng.b(),
                     holds: rng.b(),
                     unserved: rng.b(),
                     seen: Term(rng.big()),

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use vipward_core::{Config, Input, Membership, NodeConfig, NodeId, Priority};
+use vipward_core::{Config, Input, Membership, NodeConfig, NodeId, Priority, Voters};
 
 use crate::clock::Nanos;
 use crate::faults::Fault;
@@ -26,6 +26,8 @@ pub(crate) struct Members {
     lists: Vec<List>,
     /// By node: the index of the voter list in its configuration file, or `None` if it has not been given one.
     pub(crate) given: [Option<usize>; MACHINES],
+    /// By node: the machines that any of its configuration files has listed.
+    ever_listed: [List; MACHINES],
     /// By node: whether the machine has been terminated.
     terminated: [bool; MACHINES],
     /// Whether a node still refuses the newest voter list after the operator has reverted a change. The refusal message
@@ -47,6 +49,7 @@ impl Members {
         let terminated = [false; MACHINES];
         Self {
             lists: vec![first],
+            ever_listed: first.map(|listed| if listed { first } else { List::default() }),
             given,
             terminated,
             refused: None,
@@ -54,6 +57,23 @@ impl Members {
             is_deadlocked: false,
             all_updated_at: None,
         }
+    }
+
+    fn give(&mut self, node: usize, list: usize) {
+        self.given[node] = Some(list);
+        for (ever, now) in self.ever_listed[node].iter_mut().zip(self.lists[list]) {
+            *ever |= now;
+        }
+    }
+
+    /// Whether the newest list of `stored` only adds a machine that some voter has never been told of, or that has never
+    /// been installed. The product may not blame such a list for an outage.
+    pub(crate) fn is_premature(&self, stored: &Membership) -> bool {
+        let [former] = &stored.former[..] else { return false };
+        let voters = machines(&stored.voters);
+        added_machine(machines(former), voters).is_some_and(|added| {
+            (0..MACHINES).any(|node| voters[node] && !self.ever_listed[node][added])
+        })
     }
 
     fn last(&self) -> List {
@@ -135,6 +155,16 @@ impl ReloadResult {
 /// A machine's link address.
 fn machine(node: usize) -> String {
     format!("machine {node}")
+}
+
+fn machines(voters: &Voters) -> List {
+    std::array::from_fn(|node| voters.iter().any(|(_, at)| *at == machine(node)))
+}
+
+/// The machine that `new` adds to `old`, if that is the only difference.
+fn added_machine(old: List, new: List) -> Option<usize> {
+    let mut changed = (0..MACHINES).filter(|node| old[*node] != new[*node]);
+    changed.next().filter(|node| new[*node] && changed.next().is_none())
 }
 
 /// Adds spare machines. Some have the name of a voter, which they can replace.
@@ -286,6 +316,11 @@ impl World {
     /// reuses the network addresses of a machine that was removed earlier.
     fn replace_lost(&mut self) -> Option<List> {
         let (last, terminated) = (self.members.last(), self.members.terminated);
+        let has_lost_voter = self.members.listed().any(|node| terminated[node]);
+        if let Some(before) = self.list_before_deferred_addition().filter(|_| has_lost_voter) {
+            return Some(before);
+        }
+
         self.repaired_list(last, &terminated).or_else(|| {
             let next =
                 self.repaired_list(last, &std::array::from_fn(|it| terminated[it] && last[it]))?;
@@ -293,6 +328,19 @@ impl World {
                 std::array::from_fn(|it| terminated[it] && (last[it] || !next[it]));
             Some(next)
         })
+    }
+
+    /// The list to which the manual has the operator revert if a voter dies during an addition.
+    fn list_before_deferred_addition(&self) -> Option<List> {
+        let last = self.members.last();
+        let survivors = self.members.listed().filter(|node| !self.members.terminated[*node]);
+        let stored: Vec<List> = survivors
+            .filter_map(|node| self.hosts[node].disk.as_ref()?.membership.as_ref())
+            .map(|membership| machines(&membership.voters))
+            .collect();
+
+        let before = stored.iter().copied().find(|list| added_machine(*list, last).is_some());
+        before.filter(|_| !stored.contains(&last))
     }
 
     /// Simulates an Auto Scaling instance refresh: several voters are replaced simultaneously by machines with the same
@@ -446,7 +494,7 @@ impl World {
                 self.members.refused = None;
             }
             let config = self.file(node, next);
-            self.members.given[node] = Some(next);
+            self.members.give(node, next);
             self.hosts[node].config = Arc::clone(&config);
             let incarnation = self.hosts[node].incarnation;
             self.local(node, incarnation, Input::Reload(config));
@@ -483,7 +531,7 @@ impl World {
         self.observer.disk_emptied(node);
         self.hosts[node].disk_before = None;
         self.hosts[node].config = self.file(node, list);
-        self.members.given[node] = Some(list);
+        self.members.give(node, list);
     }
 
     /// Builds a node's configuration with the voter list at index `list`.
@@ -531,7 +579,7 @@ impl World {
             if self.members.lists[list][node] && ahead && !has_list && self.is_provisioned(node) {
                 self.trace.line(self.now, node, || format!("IS TOLD list {list} again"));
                 let config = self.file(node, list);
-                self.members.given[node] = Some(list);
+                self.members.give(node, list);
                 self.hosts[node].config = Arc::clone(&config);
                 let incarnation = self.hosts[node].incarnation;
                 self.local(node, incarnation, Input::Reload(config));
@@ -668,7 +716,7 @@ impl World {
         }
         self.crash(best, false);
         self.hosts[best].config = self.file(best, newest);
-        self.members.given[best] = Some(newest);
+        self.members.give(best, newest);
         self.queue.push(self.now + self.plan.heartbeat, Event::Boot { node: best });
         None
     }

@@ -1,7 +1,7 @@
-//! Checks that no node reports the status `OK` for a machine that cannot serve clients (part of invariant I10). Nodes
-//! are allowed a limited time to learn of the failure.
+//! Checks that the status tells the truth (part of invariant I10): no false `OK`, no false `DOWN`, and no false "can take
+//! over". Nodes are allowed a limited time to learn of a change.
 
-use vipward_core::Finding;
+use vipward_core::{Finding, Standing, Verdict};
 
 use crate::availability::FATAL;
 use crate::clock::{Nanos, SEC};
@@ -40,6 +40,58 @@ impl World {
                 format!("status on {node} is OK, but {holder} does not serve group {group}")
             });
         }
+    }
+
+    /// Checks that no false `DOWN` and no false "can take over" outlasts the time that any recovery may take.
+    pub(crate) fn check_lasting_claims(&mut self) {
+        let Some(claim) = self.false_claim() else { return };
+
+        let mut fork = self.clone();
+        while fork.now < self.now + self.availability_bound() && fork.observer.violation.is_none() {
+            fork.run_for(self.plan.longest_lease);
+            if fork.false_claim().is_none() {
+                return;
+            }
+        }
+        fork.trace_status();
+        fork.observer.violate("I10", || claim);
+        self.adopt_violation(fork);
+    }
+
+    fn false_claim(&self) -> Option<String> {
+        (0..self.plan.voters()).find_map(|node| {
+            let (core, now) = self.core(node)?;
+            let mut verdicts = core.status(now).verdict.into_iter();
+            let Verdict { group, finding, sentence, .. } =
+                verdicts.find(|verdict| self.is_false(node, verdict))?;
+            let (node, level) = (letter(node), finding.level().title());
+            Some(format!("status of group {} on {node} is false: {level}: {sentence}", group.0))
+        })
+    }
+
+    fn is_false(&self, node: usize, verdict: &Verdict) -> bool {
+        let group = verdict.group.index();
+        match verdict.finding {
+            Finding::Down(_) => self.has_evidence_of_service(node, group),
+            Finding::Ok { holder, next, .. } => {
+                let next = next.index();
+                self.hosts[next].failing_checks[FATAL]
+                    || self.observer.standing(next) == Standing::Maintenance
+                    || !self.has_quorum_without(next, group, Some(holder.index()))
+            }
+            Finding::AtRisk { .. } | Finding::CutOff { .. } | Finding::Refused { .. } => false,
+        }
+    }
+
+    /// Whether a master serves the group and can verify that, and `node` reaches that master or one of its voters.
+    fn has_evidence_of_service(&self, node: usize, group: usize) -> bool {
+        let master = self.server(group).filter(|server| self.master_of(group) == Some(*server));
+        master.is_some_and(|master| {
+            let relays = |voter| self.connects(node, voter) && self.connects(voter, master);
+            self.can_take_vips(master, group)
+                && self.hosts[node].config.is_member(Self::id(master))
+                && (0..self.plan.voters()).any(relays)
+        })
     }
 
     /// How long a change on a machine may take to reach its own daemon and then its peers.

@@ -34,7 +34,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Check, CheckKind, Config};
-use vipward_core::{CHECK_NOT_RUNNABLE, CheckEffect, CheckId, Input, NodeId, Random};
+use vipward_core::{CheckEffect, CheckId, Input, NodeId, Random};
 use vipward_sys::clock;
 use vipward_sys::http::{HttpClient, HttpError};
 use vipward_sys::netlink::is_errno;
@@ -64,7 +64,7 @@ enum CheckError {
         /// A message suffix with the last line of stderr and the check's remark.
         detail: String,
     },
-    #[error("{program} {CHECK_NOT_RUNNABLE}: {error}{}", command::hint(program, error))]
+    #[error("{program} cannot be run: {error}{}", command::hint(program, error))]
     NotRun { program: String, error: std::io::Error },
     #[error("{0}")]
     Unit(#[from] UnitError),
@@ -283,7 +283,11 @@ async fn repeat(
         let reason = reasons.get(id);
         if reported != reason {
             // Peers receive the reason, so that they can explain why this node cannot take over.
-            let input = Input::CheckReason { check: id, reason: reason.as_deref().map(Into::into) };
+            let input = Input::CheckReason {
+                check: id,
+                reason: reason.as_deref().map(Into::into),
+                is_runnable: reasons.is_runnable(id),
+            };
             if inputs.send(input).await.is_err() {
                 return;
             }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use vipward_config::DEFAULT_PORTS;
 use vipward_core::Timestamp;
 use vipward_core::bridge::{Blockage, Bridge, PeerProblem};
 use vipward_sys::netlink::BRIDGE_TUNNEL;
@@ -127,6 +128,16 @@ impl GroupBridge {
             if let Some(why) = installed.exclusions.get(&service) {
                 excluded.entry((service.port(), *why)).or_default().push(&vip.name);
             }
+        }
+
+        // Most sites have the default ports, whether or not they use both.
+        if group
+            .services(installed.layout.address)
+            .any(|(_, service)| !installed.exclusions.contains_key(&service))
+        {
+            excluded.retain(|(port, why), _| {
+                *why != Exclusion::NoListener || !DEFAULT_PORTS.contains(port)
+            });
         }
 
         let ports = excluded.iter().map(|((port, why), vips)| {

@@ -177,6 +177,8 @@ fn heartbeat(send: u64) -> Request {
             priority: Some(Priority::LEAST),
             healthy: true,
             failing: None,
+            stalled: false,
+            departing: false,
             holds: true,
             unserved: false,
             seen: Term(0),

@@ -114,7 +114,7 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
         (
             option::of(reservation()),
             option::of(free_text()),
-            any::<[bool; 3]>(),
+            any::<[bool; 6]>(),
             option::of(vips()),
         ),
     )
@@ -122,7 +122,13 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
             group,
             priority: rank.map(|rank| Priority::try_from(rank).unwrap()),
             healthy,
-            failing: more.1,
+            failing: more.1.map(|description| vipward_core::CheckFailure {
+                checks: vec!["nginx".into()],
+                is_unrunnable: more.2[3],
+                description,
+            }),
+            stalled: more.2[4],
+            departing: more.2[5],
             holds,
             unserved: more.2[0],
             seen: terms.0,

@@ -13,6 +13,7 @@ use vipward_core::{
 };
 
 use super::assignment::WireAssignment;
+use super::check_failure::WireFailure;
 use super::comparison::WireComparison;
 use super::consistency::{WireAdmission, WireReference};
 use super::election::WireWithdrawal;
@@ -169,6 +170,12 @@ struct WireGroup<'a> {
     /// A human-readable description of the failing health check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     failing: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    failure: Option<WireFailure>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    stalled: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    departing: bool,
     holds: bool,
     /// Whether the cloud shows that only configured nodes, if any, own the group's VIPs. Used when forming a new
     /// cluster, to rule out that a different cluster already serves them.
@@ -403,7 +410,10 @@ impl<'a> WireGroup<'a> {
             group: names.group_name(beat.group)?.into(),
             priority: beat.priority.map(u8::from),
             healthy: beat.healthy,
-            failing: beat.failing.as_deref().map(str::to_owned),
+            failing: beat.failing.as_ref().map(|failure| failure.description.to_string()),
+            failure: beat.failing.as_ref().map(WireFailure::encode),
+            stalled: beat.stalled,
+            departing: beat.departing,
             holds: beat.holds,
             unserved: beat.unserved,
             mastered: beat
@@ -426,7 +436,9 @@ impl<'a> WireGroup<'a> {
             group: names.group_id(&self.group)?,
             priority: self.priority.map(priority).transpose()?,
             healthy: self.healthy,
-            failing: self.failing.as_deref().map(sanitize_text),
+            failing: self.failing.map(|text| WireFailure::decode(self.failure, &text)),
+            stalled: self.stalled,
+            departing: self.departing,
             holds: self.holds,
             unserved: self.unserved,
             mastered: self.mastered.map(WireLease::decode).transpose()?,

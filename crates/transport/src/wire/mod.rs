@@ -9,6 +9,7 @@
 pub(super) mod arbitrary;
 mod assignment;
 mod bounds;
+mod check_failure;
 mod comparison;
 #[cfg(test)]
 mod compat_tests;

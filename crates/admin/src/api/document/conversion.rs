@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_core::{
-    AddressStatus, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover, Finding,
-    GroupStatus, LinkId, NodeId, OnIsolation, Outage, PeerStatus, Priority, StandbyReadiness,
-    Standing, Status, Timestamp, Verdict,
+    AddressStatus, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover, GroupStatus,
+    LinkId, NodeId, OnIsolation, PeerStatus, Priority, StandbyReadiness, Standing, Status,
+    Timestamp, Verdict,
 };
 
 use super::{
@@ -220,7 +220,7 @@ impl StatusContext<'_> {
             group: self.names.group(verdict.group).to_owned(),
             level: verdict.finding.level().as_str().to_owned(),
             served_by: verdict.finding.served_by().map(|node| self.name(node)),
-            only_probe_fails: matches!(verdict.finding, Finding::Down(Outage::ProbeFails { .. })),
+            clearance: Some(verdict.clearance.as_str().to_owned()),
             sentence: verdict.sentence.to_string(),
             why: all(&verdict.why),
             remedy: all(&verdict.remedy),

@@ -137,6 +137,8 @@ pub(in crate::api) fn status() -> Status {
         }),
         followed: Some(LvsSyncProgress { known: 180, of: 200, master: NodeId(1) }),
         verdict: vec![Verdict {
+            clearance: vipward_core::Clearance::AwaitsStandby,
+            departing: Vec::new(),
             group: GroupId(0),
             finding: Finding::AtRisk {
                 holder: NodeId(0),
@@ -209,7 +211,7 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
 #[test]
 fn the_status_document_has_the_documented_format() {
     let digest = format!("sha256:{}", "ab".repeat(32));
-    let verdict = json!({"group":"web","level":"at-risk","served_by":"lb-a","only_probe_fails":false,"sentence":"no standby can take over",
+    let verdict = json!({"group":"web","level":"at-risk","served_by":"lb-a","clearance":"awaits-standby","sentence":"no standby can take over",
         "why":["lb-b is in maintenance"],"do":["vipward maintenance off --node lb-b"],
         "safe":"do not stop lb-a",
         "able":[{"node":"lb-b","able":false,"obstacle":"maintenance","why":"is in maintenance","do":null,"defect":null}]});

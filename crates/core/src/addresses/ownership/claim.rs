@@ -27,7 +27,7 @@ use crate::protocol::config::ClaimMode;
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::{Association, CallFailure, CallOutcome, CallReply};
 use crate::protocol::output::{CloudCall, Condition, Operation, Output};
-use crate::protocol::types::{AddressId, AssociationId, CallId, Holder, NodeId, Timestamp};
+use crate::protocol::types::{AddressId, AssociationId, CallId, Holder, NodeId, Term, Timestamp};
 
 /// Number of consecutive failed cloud API calls that raises an alarm.
 const FAILURES_BEFORE_ALARM: u32 = 3;
@@ -63,7 +63,8 @@ impl Ownership {
     }
 
     /// Records `node` as the last known owner of every VIP, because it has reported as master that it owns them.
-    pub(crate) fn note_holder(&mut self, now: Timestamp, node: NodeId) {
+    pub(crate) fn note_holder(&mut self, now: Timestamp, node: NodeId, term: Term) {
+        self.reported_term = Some(term);
         let known = self.reported_owner.filter(|(owner, _)| *owner == node);
         self.reported_owner = known.or(Some((node, now)));
 

@@ -207,6 +207,17 @@ impl Node {
         Some(format!("the cluster cannot tolerate a further failure: {lost}"))
     }
 
+    pub(crate) fn why_addition_deferred(&self) -> Option<String> {
+        let added = self.shared.config.name(self.shared.pending_addition()?);
+        let awaited = self.shared.awaited_for_addition();
+        (!awaited.is_empty()).then(|| {
+            format!(
+                "{added} becomes a voter when every node is running with this [[nodes]]; start or reload {}",
+                self.names(&awaited)
+            )
+        })
+    }
+
     /// A group's health assessment as one message: summary, causes and remedies.
     pub(crate) fn verdict_message(&self, group: &Group, now: Timestamp) -> String {
         let verdict = self.verdict_on(group, now);

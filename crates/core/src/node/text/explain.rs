@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::addresses::ownership::claim::FAILURES_BEFORE_HANDOVER;
-use crate::cluster::health::failing_names;
-use crate::election::ability::VIP_INTERFACE;
 use crate::election::candidate_order::DAMPED_TIMEOUT_FACTOR;
 use crate::election::group::Group;
 use crate::election::lifecycle::find;
 use crate::node::Node;
+use crate::protocol::check_failure::BuiltInCheck;
 use crate::protocol::config::CheckEffect;
 use crate::protocol::types::{CheckId, GroupId, NodeId, Timestamp};
 use crate::protocol::verdict::{
@@ -70,12 +69,10 @@ impl Node {
         }
 
         let failing = self.failing(group.id, master).filter(|_| self.fails(group, master));
-        let fails = |check: &str| {
-            failing.as_ref().is_some_and(|it| failing_names(it).any(|name| name == check))
-        };
+        let fails = |check: &str| failing.as_ref().is_some_and(|failure| failure.includes(check));
         if group.allow_rule.is_used() {
             let when = "on loss of carrier or a refused nftables rule";
-            let then = match fails(VIP_INTERFACE) {
+            let then = match fails(BuiltInCheck::Interface.name()) {
                 true => (Prediction::AlreadyFailed, "it is already failing".into()),
                 false => self.after_service_failure(group, master, when),
             };

@@ -297,7 +297,9 @@ impl Node {
     /// The message for a group that has neither a known master nor an eligible load balancer.
     pub(crate) fn why_no_candidate(&self, group: &Group, now: Timestamp) -> Option<String> {
         let shared = &self.shared;
-        if group.current_master(shared, now).is_some() || !shared.has_quorum(now) {
+        let master =
+            group.current_master(shared, now).or_else(|| group.master_of_other_voters(shared));
+        if master.is_some() || !shared.has_quorum(now) {
             return None;
         }
         if !shared.members.agreed {

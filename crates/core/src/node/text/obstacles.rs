@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{clause, entries};
-use crate::election::ability::{VIP_CLAIM, VIP_INTERFACE, VIP_KERNEL, VIP_LVS};
 use crate::node::Node;
 use crate::protocol::alarm::AlarmName;
+use crate::protocol::check_failure::{BuiltInCheck, CheckFailure};
 use crate::protocol::history::ChangedSide;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{GroupId, NodeId, Standing};
@@ -31,7 +31,7 @@ impl Node {
             Obstacle::Check if shared.lacks_group(node, group) => "does not have this group".into(),
             Obstacle::Check if shared.is_peer_stopping(node) => "is stopping".into(),
             Obstacle::Check => match self.failing(group, node) {
-                Some(failing) => format!("is failing check {failing}"),
+                Some(failure) => format!("is failing check {}", failure.description),
                 // A peer on an earlier release reports a stop in the same way.
                 None => "has not passed its fatal checks yet, or is stopping".into(),
             },
@@ -173,11 +173,18 @@ impl Node {
                 let refusal =
                     self.shared.refusals(Duration::ZERO).find(|(it, _)| missing.contains(it));
                 let joins = |it: &&NodeId| self.shared.standing_of(**it) == Some(Standing::Joining);
+                let is_reachable = |voter: &NodeId| {
+                    self.shared.standing_of(*voter).is_some() && self.shared.hears(node, *voter)
+                };
                 match (refusal, missing.iter().find(joins)) {
                     (Some((node, differs)), _) => self.mismatch_remedy(&[node], differs),
                     (None, Some(node)) => {
                         self.remedy(group, *node, &Obstacle::Standing(Standing::Joining))
                     }
+                    (None, None) if missing.iter().all(is_reachable) => format!(
+                        "on {}: `sudo vipward status` shows why it cannot vote for {name}",
+                        self.names(missing)
+                    ),
                     (None, None) => {
                         format!(
                             "{}; do not restart any other node until then",
@@ -274,18 +281,17 @@ impl Node {
 }
 
 /// What an operator should do about `failure`, if it is the failure of a built-in check.
-pub(super) fn built_in_remedy(failure: &str) -> Option<&'static str> {
-    match failure.split(' ').next()? {
-        VIP_INTERFACE => {
-            Some("restore the VIP's interface, its link and its routes, or fix the reported error")
+pub(super) fn built_in_remedy(failure: &CheckFailure) -> Option<&'static str> {
+    Some(match failure.built_in()? {
+        BuiltInCheck::Interface => {
+            "restore the VIP's interface, its link and its routes, or fix the reported error"
         }
-        VIP_KERNEL => Some(
-            "`sudo journalctl -u vipward` shows why the kernel refused the VIP; after the fix, run `sudo vipward reload`",
-        ),
-        VIP_CLAIM => Some(
-            "`sudo vipward check --cloud` tests its cloud calls; after the fix, run `sudo vipward reload`",
-        ),
-        VIP_LVS => Some(LVS_REMEDY),
-        _ => None,
-    }
+        BuiltInCheck::Kernel => {
+            "`sudo journalctl -u vipward` shows why the kernel refused the VIP; after the fix, run `sudo vipward reload`"
+        }
+        BuiltInCheck::Claim => {
+            "`sudo vipward check --cloud` tests its cloud calls; after the fix, run `sudo vipward reload`"
+        }
+        BuiltInCheck::Lvs => LVS_REMEDY,
+    })
 }

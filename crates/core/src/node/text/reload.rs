@@ -24,6 +24,10 @@ pub(crate) fn loses_quorum(silent: &[&str]) -> String {
     )
 }
 
+pub(crate) fn addition_unfinished(added: &str, refusal: &str) -> String {
+    format!("{refusal}; the addition of {added} is unfinished, so first finish or revert it")
+}
+
 pub(crate) fn needs_restart(key: &str, what: &str) -> String {
     format!("{key}: {what} cannot be changed by a reload; restart the daemon")
 }

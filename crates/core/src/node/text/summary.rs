@@ -17,7 +17,20 @@ impl Node {
             Finding::AtRisk { holder, service, risk } => {
                 let serves = self.serves(&what, *holder, *service);
                 match risk {
-                    Risk::NoStandby => format!("{serves}; {}", self.no_successor(group)),
+                    Risk::NoStandby | Risk::SingleBalancer => {
+                        format!("{serves}; {}", self.no_successor(group))
+                    }
+                    Risk::Moving { master } if master == holder => {
+                        format!(
+                            "{serves}, as last seen; the cloud has yet to confirm its new claim"
+                        )
+                    }
+                    Risk::Moving { master } => {
+                        format!("{serves} until the cloud has moved it to {}", name(master))
+                    }
+                    Risk::MasterUnreachable => format!(
+                        "{serves}, according to other voters; its heartbeats do not reach this node"
+                    ),
                     Risk::Damped => format!(
                         "{serves}; flap damping would delay a failover by up to {} s",
                         self.damping_left(group)
@@ -123,9 +136,11 @@ impl Node {
                 }
             }
             Outage::Failing { holder, next } => {
-                let why = self.why_failing(group, *holder);
-                // Drop the error in parentheses after the check's name, because the list of causes already shows it.
-                let why = why.split(" (").next().unwrap_or_default();
+                // The list of causes has the checks' reasons.
+                let why = match self.failing(group.id, *holder) {
+                    Some(failure) => format!("is failing check {}", failure.checks.join(" and ")),
+                    None => self.why_failing(group, *holder),
+                };
                 let unknown = self.is_untested(group, *holder);
                 let unknown = if unknown { ", so its health is unknown" } else { "" };
                 let follows = match (next, self.damping_left(group)) {

@@ -12,7 +12,7 @@ use crate::election::group::Group;
 use crate::node::Node;
 use crate::protocol::address_kind::AddressKind;
 use crate::protocol::alarm::AlarmName;
-use crate::protocol::input::{CHECK_NOT_RUNNABLE, CallFailure, Mismatch};
+use crate::protocol::input::{CallFailure, Mismatch};
 use crate::protocol::types::{Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk, ServiceHealth, StandbyReadiness};
 
@@ -56,7 +56,7 @@ impl Node {
 
     /// Whether a fatal check fails because its program cannot run, which reveals nothing about the load balancer.
     pub(super) fn is_untested(&self, group: &Group, holder: NodeId) -> bool {
-        self.failing(group.id, holder).is_some_and(|failing| failing.contains(CHECK_NOT_RUNNABLE))
+        self.failing(group.id, holder).is_some_and(|failure| failure.is_unrunnable)
     }
 
     /// Seconds until flap damping allows the next failover, rounded up.
@@ -95,77 +95,9 @@ impl Node {
         let mut advice = Advice::default();
         match finding {
             Finding::Down(outage) => self.on_outage(group, outage, able, &mut advice),
-            Finding::AtRisk { holder, risk: Risk::ExpiredCertificate { next }, .. } => {
-                self.on_weaker_node(group, *holder, *next, &mut advice);
-                advice
-                    .add_remedy(format!("or `sudo vipward switchover {}`", self.group_name(group)));
-            }
             Finding::AtRisk { holder, service, risk } => {
-                if let Risk::ClaimsFail { master } = risk {
-                    self.on_pending_claim(group, *master, &mut advice);
-                }
-                self.on_unable(able, Some(*holder), &mut advice);
-                if *risk == Risk::NoStandby {
-                    self.on_witnesses(group, &mut advice, now);
-                }
-
-                if *risk == Risk::StalledWorkers {
-                    advice.add_remedy("wait: the standby takes over unless the workers recover");
-                }
-                if *risk == Risk::TooFewServers {
-                    let holder = self.shared.config.name(*holder);
-                    advice.add_remedy(format!(
-                        "on {holder}: `sudo vipward status --long` shows which servers are down or drained"
-                    ));
-                    advice.add_remedy(format!(
-                        "if only {holder} is affected: `sudo vipward switchover {}`",
-                        self.group_name(group)
-                    ));
-                }
-                if *risk == Risk::Unverified {
-                    self.on_pending_claim(group, *holder, &mut advice);
-                    advice.add_remedy(format!(
-                        "or `sudo vipward switchover {}`",
-                        self.group_name(group)
-                    ));
-                }
-                if *risk == Risk::Damped {
-                    advice.add_cause(self.why_damped(group));
-                    advice
-                        .add_remedy("find the cause of the failovers: `sudo vipward events --all`");
-                }
-                if let Risk::WeakerStandby { next } = risk {
-                    self.on_weaker_node(group, *next, *holder, &mut advice);
-                }
-                if group.healthier_standby(&self.shared, *holder).is_some() {
-                    self.on_blocked_failover(group, *holder, *risk, &mut advice);
-                }
-
-                // Without quorum the master releases these VIPs, so service depends on other voters too.
-                let mut needed = vec![*holder];
-                if group.releases(&self.shared) {
-                    let voters = self
-                        .shared
-                        .config
-                        .members()
-                        .filter(|it| it != holder && self.shared.can_get_vote(*holder, *it));
-                    needed.extend(voters.filter(|it| !self.has_quorum_without(*holder, &[*it])));
-                }
-                let needed: Vec<&str> =
-                    needed.iter().map(|it| self.shared.config.name(*it)).collect();
-
-                let is_blind = self.on_blind_check(*holder, &mut advice);
-                let impact = match is_blind || self.shared.failing_weight(group.id, *holder) > 0 {
-                    true => "clients may be affected",
-                    false => "clients are not affected yet",
-                };
-                let holder = self.shared.config.name(*holder);
+                self.on_risk(group, *holder, *risk, able, &mut advice);
                 on_unchecked(*service, &mut advice);
-                if *risk == Risk::Restarts {
-                    advice.remedy.clear();
-                    advice.add_remedy(format!("wait for vipward on {holder} to restart"));
-                }
-                advice.caution(format!("{impact}; do not restart or stop {}", needed.join(" or ")));
             }
             Finding::CutOff { .. } => self.on_cut_off(&mut advice, now),
             Finding::Refused { by, differs } if *differs != Mismatch::List => {
@@ -251,23 +183,95 @@ impl Node {
         }
     }
 
-    /// Reports that a check of `holder` passes without evidence, if that is so. Returns whether it is.
-    fn on_blind_check(&self, holder: NodeId, advice: &mut Advice) -> bool {
-        let (shared, alarm) = (&self.shared, AlarmName::CheckBlind);
-        let is_blind = if holder == shared.config.me {
-            shared.alarms.contains_key(&alarm)
-        } else {
-            let mut reported = shared.live_beat(holder).into_iter().flat_map(|beat| &beat.alarms);
-            reported.any(|it| *it.name == *alarm.as_str())
-        };
+    fn on_risk(
+        &self,
+        group: &Group,
+        holder: NodeId,
+        risk: Risk,
+        able: &[StandbyReadiness],
+        advice: &mut Advice,
+    ) {
+        let name = self.shared.config.name(holder);
+        let switchover = format!("`sudo vipward switchover {}`", self.group_name(group));
 
-        if is_blind {
-            let holder = shared.config.name(holder);
+        if let Risk::ClaimsFail { master } = risk {
+            self.on_pending_claim(group, master, advice);
+        }
+        self.on_unable(able, Some(holder), advice);
+
+        match risk {
+            Risk::NoStandby | Risk::NoMaster => self.on_witnesses(group, holder, able, advice),
+            Risk::SingleBalancer => {
+                advice.caution(format!("stopping the load balancer on {name} interrupts clients"));
+            }
+            Risk::Restarts => {
+                advice.remedy = vec![format!("wait for vipward on {name} to restart").into()];
+            }
+            Risk::MasterUnreachable => {
+                if self.one_way(holder).is_none() {
+                    advice.add_remedy(format!("restore the network connection from {name}"));
+                }
+                advice.add_remedy(format!("on {name}: `sudo vipward status` shows its health"));
+            }
+            Risk::StalledWorkers => {
+                advice.add_remedy("wait: the standby takes over unless the workers recover");
+            }
+            Risk::TooFewServers => {
+                advice.add_remedy(format!(
+                    "on {name}: `sudo vipward status --long` shows which servers are down or drained"
+                ));
+                advice.add_remedy(format!("if only {name} is affected: {switchover}"));
+            }
+            Risk::Unverified => {
+                self.on_pending_claim(group, holder, advice);
+                advice.add_remedy(format!("or {switchover}"));
+            }
+            Risk::Damped => {
+                advice.add_cause(self.why_damped(group));
+                advice.add_remedy("find the cause of the failovers: `sudo vipward events --all`");
+            }
+            Risk::WeakerStandby { next } => self.on_weaker_node(group, next, holder, advice),
+            Risk::ExpiredCertificate { next } => {
+                self.on_weaker_node(group, holder, next, advice);
+                advice.add_remedy(format!("or {switchover}"));
+            }
+            Risk::Moving { .. } | Risk::ClaimsFail { .. } | Risk::FailoverDue { .. } => {}
+        }
+
+        if group.healthier_standby(&self.shared, holder).is_some() {
+            self.on_blocked_failover(group, holder, risk, advice);
+        }
+        if self.has_alarm(holder, AlarmName::CheckBlind) {
             advice.add_cause(format!(
-                "a check on {holder} may be hiding a failure: see its alarm `check-blind`"
+                "a check on {name} may be hiding a failure: see its alarm `check-blind`"
             ));
         }
-        is_blind
+    }
+
+    /// The caution for a group that `holder` serves, but that has no clearance.
+    pub(crate) fn caution_against_stop(
+        &self,
+        group: &Group,
+        holder: NodeId,
+        departing: &[NodeId],
+    ) -> String {
+        let shared = &self.shared;
+        let is_doubtful = self.has_alarm(holder, AlarmName::CheckBlind)
+            || self.is_stalled(group, holder)
+            || shared.failing_weight(group.id, holder) > 0;
+        let situation = if !departing.is_empty() {
+            format!("traffic is still leaving {}", self.names(departing))
+        } else if is_doubtful {
+            "clients may be affected".into()
+        } else if shared.standing_of(holder).is_none() {
+            format!("the health of {} is unknown here", shared.config.name(holder))
+        } else {
+            "clients are not affected yet".into()
+        };
+
+        let required = self.required_nodes(group, holder, departing);
+        let required: Vec<&str> = required.iter().map(|node| shared.config.name(*node)).collect();
+        format!("{situation}; do not restart or stop {}", required.join(" or "))
     }
 
     fn on_outage(
@@ -349,7 +353,7 @@ impl Node {
                     return self.on_unable(able, None, advice);
                 }
 
-                advice.why.extend(group.ability.local_problem().filter(|_| is_me).map(Arc::from));
+                advice.why.extend(group.ability.local_problem().filter(|_| is_me));
                 advice.add_remedy(format!(
                     "on {}: `sudo journalctl -u vipward` shows what is wrong with the VIP or its interface",
                     name(holder)
@@ -395,7 +399,9 @@ impl Node {
     /// master, that fix is the quickest way to end the outage.
     fn on_failing_holder(&self, group: &Group, holder: NodeId, advice: &mut Advice) {
         let failing = self.failing(group.id, holder).filter(|it| built_in_remedy(it).is_none());
-        let failing = failing.or_else(|| group.comparison_of(&self.shared, holder).failure);
+        let failing = failing
+            .map(|failure| failure.description)
+            .or_else(|| group.comparison_of(&self.shared, holder).failure);
         let Some(failing) = failing else { return };
         let name = self.shared.config.name(holder);
         advice.add_cause(format!(
@@ -417,15 +423,24 @@ impl Node {
     }
 
     /// Adds advice about unreachable witnesses, without which a recovered standby would have no quorum.
-    fn on_witnesses(&self, group: &Group, advice: &mut Advice, now: Timestamp) {
+    fn on_witnesses(
+        &self,
+        group: &Group,
+        holder: NodeId,
+        able: &[StandbyReadiness],
+        advice: &mut Advice,
+    ) {
         let shared = &self.shared;
-        let witness = |node: &NodeId| shared.config.priority(group.id, *node).is_none();
-        let silent =
-            shared.config.peers().filter(witness).filter(|node| !shared.is_reachable(now, *node));
-        let silent: Vec<NodeId> = silent.collect();
-        let names = self.names(&silent);
-        if !silent.is_empty() && !advice.why.iter().any(|why| why.contains(&names)) {
-            advice.add_cause(format!("unreachable: {names}"));
+        let is_witness = |node: &NodeId| shared.config.priority(group.id, *node).is_none();
+        let silent = shared.config.peers().filter(is_witness);
+        let silent: Vec<NodeId> =
+            silent.filter(|node| !shared.is_reachable(shared.now, *node)).collect();
+
+        let are_named = able.iter().any(|standby| {
+            standby.node != holder && matches!(standby.obstacle, Some(Obstacle::NoMajority { .. }))
+        });
+        if !silent.is_empty() && !are_named {
+            advice.add_cause(format!("unreachable: {}", self.names(&silent)));
             advice.add_remedy(self.unreachable_remedy(&silent));
         }
     }
