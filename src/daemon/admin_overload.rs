@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use vipward_core::{Input, ProblemSource};
+use vipward_core::{AlarmName, Input};
 
 /// The time between checks. The alarm clears after one interval without an eviction.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ impl OverloadMonitor {
              port to health checkers and monitoring";
             let problems = if crowded { vec![problem.into()] } else { Vec::new() };
             if inputs
-                .send(Input::Problems { with: ProblemSource::ReadOnlyPort, problems })
+                .send(Input::Problems { with: AlarmName::AdminCrowded, problems })
                 .await
                 .is_err()
             {

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use vipward_admin::names::Names;
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{self as config, Config, ConfigProblem};
-use vipward_core::{Input, ProblemSource};
+use vipward_core::{AlarmName, Input};
 use vipward_transport::{Identity, IdentityError, Pem, Stats, Tls};
 
 /// How often the files are checked for changes.
@@ -146,7 +146,7 @@ impl Certificates {
                 reported.clone_from(&problems);
                 let problems = problems.into_iter().map(Arc::from).collect();
                 if inputs
-                    .send(Input::Problems { with: ProblemSource::Certificates, problems })
+                    .send(Input::Problems { with: AlarmName::Certificate, problems })
                     .await
                     .is_err()
                 {

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{CheckKind, Config};
-use vipward_core::{CheckId, Input, NodeId, ProblemSource};
+use vipward_core::{AlarmName, CheckId, Input, NodeId};
 use vipward_host::Context;
 use vipward_host::checks::{Excuse, FailureReasons, expiry_warning, targeted_vip};
 use vipward_host::kernel::{ipv6_network_problem, watch_default_routes};
@@ -47,8 +47,8 @@ async fn watch_results(
     survey: watch::Receiver<Option<Survey>>,
     metrics: Metrics,
 ) {
-    let mut blind = Alarm::new(ProblemSource::ExcusedChecks, context.inputs.clone());
-    let mut alarm = Alarm::new(ProblemSource::ServiceCertificates, context.inputs.clone());
+    let mut blind = Alarm::new(AlarmName::CheckBlind, context.inputs.clone());
+    let mut alarm = Alarm::new(AlarmName::ServiceCertificate, context.inputs.clone());
     let mut reported_expired = None;
     loop {
         sleep(RESULT_INTERVAL).await;
@@ -127,7 +127,7 @@ async fn watch_targets(
     config: watch::Receiver<Arc<Config>>,
     handler: Arc<AdminHandler>,
 ) {
-    let mut alarm = Alarm::new(ProblemSource::CheckTargets, context.inputs);
+    let mut alarm = Alarm::new(AlarmName::CheckTarget, context.inputs);
     loop {
         sleep(TARGET_INTERVAL).await;
         let Some(status) = handler.status().await else { continue };
@@ -162,13 +162,13 @@ async fn watch_ipv6(
 
 /// Sends the problems of one area to the core when they change.
 pub(super) struct Alarm {
-    source: ProblemSource,
+    source: AlarmName,
     inputs: mpsc::Sender<Input>,
     reported: Vec<String>,
 }
 
 impl Alarm {
-    pub(super) fn new(source: ProblemSource, inputs: mpsc::Sender<Input>) -> Self {
+    pub(super) fn new(source: AlarmName, inputs: mpsc::Sender<Input>) -> Self {
         Self { source, inputs, reported: Vec::new() }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use vipward_config as config;
-use vipward_core::{Input, ProblemSource};
+use vipward_core::{AlarmName, Input};
 
 use super::identity::{NodeIdentity, own_addresses};
 
@@ -40,11 +40,7 @@ pub(super) async fn watch(identified: NodeIdentity, inputs: mpsc::Sender<Input>)
 
         problems.iter().for_each(|problem| tracing::warn!("{problem}"));
         reported.clone_from(&problems);
-        if inputs
-            .send(Input::Problems { with: ProblemSource::LinkAddresses, problems })
-            .await
-            .is_err()
-        {
+        if inputs.send(Input::Problems { with: AlarmName::LinkAddress, problems }).await.is_err() {
             return;
         }
     }

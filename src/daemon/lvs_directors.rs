@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use vipward_admin::api::LvsDrainCommand;
 use vipward_admin::names::Names;
-use vipward_core::{Input, NodeId, ProblemSource};
+use vipward_core::{AlarmName, Input, NodeId};
 use vipward_host::lvs::{
     DrainMarks, Health, LvsStatus, ManagedService, OtherDirectors, ServiceName, Store,
 };
@@ -134,7 +134,7 @@ impl Directors {
 
     /// Fetches the other directors' drain marks, and raises `lvs-disagreement`.
     pub(super) async fn watch(self, inputs: mpsc::Sender<Input>) {
-        let mut alarm = Alarm::new(ProblemSource::LvsDisagreement, inputs);
+        let mut alarm = Alarm::new(AlarmName::LvsDisagreement, inputs);
         let mut since: BTreeMap<(String, String), Instant> = BTreeMap::new();
 
         loop {

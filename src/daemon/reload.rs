@@ -14,7 +14,7 @@ use vipward_admin::api::{KeyChangeDocument, ReloadDocument, ReloadRequest};
 use vipward_admin::journal::Record;
 use vipward_config as config;
 use vipward_core::Timestamp;
-use vipward_core::{Clearance, Input, ProblemSource};
+use vipward_core::{AlarmName, Clearance, Input};
 use vipward_sys::clock;
 use vipward_transport as transport;
 
@@ -282,7 +282,7 @@ impl Reloader<'_> {
             .daemon
             .context
             .inputs
-            .send(Input::Problems { with: ProblemSource::File, problems })
+            .send(Input::Problems { with: AlarmName::ReloadRefused, problems })
             .await;
     }
 

@@ -13,7 +13,7 @@ use vipward_admin::api::ProbeDocument;
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Config, VipProbe};
-use vipward_core::{AddressId, GroupId, Input, NodeId, ProblemSource, RoleName, Status, Timestamp};
+use vipward_core::{AddressId, AlarmName, GroupId, Input, NodeId, RoleName, Status, Timestamp};
 use vipward_host::kernel::real_server_vips;
 use vipward_host::lvs::LvsStatus;
 use vipward_host::probe::{self, Outage, Outcome, ProbeState, Tracker};
@@ -180,7 +180,7 @@ impl VipProbes {
             "this node's probe cannot reach the VIP; test the VIP from a client, and see `sudo vipward status` on this node for the reason".to_owned()
         });
 
-        let sources = [ProblemSource::Probe(group.id), ProblemSource::ProbePath(group.id)];
+        let sources = [AlarmName::VipUnreachable(group.id), AlarmName::ProbeUnanswered(group.id)];
         for (with, problem) in sources.into_iter().zip([failure, unanswered]) {
             let problems = problem.map(Arc::from).into_iter().collect();
             // This fails only while the daemon is stopping.

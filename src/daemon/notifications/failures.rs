@@ -11,9 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use vipward_config::{Config, Hooks};
-use vipward_core::{
-    AlarmName, Drill, DrillKind, GroupId, Hook, HookPoint, Input, NodeId, ProblemSource,
-};
+use vipward_core::{AlarmName, Drill, DrillKind, GroupId, Hook, HookPoint, Input, NodeId};
 use vipward_host::lvs::{HookCall, ServiceName};
 use vipward_host::webhooks::{self, DeliveryOutcome, Notification};
 use vipward_sys::executable;
@@ -116,7 +114,7 @@ impl Failures {
 
     /// Sends the problems to the core whenever they change.
     pub(super) async fn report(self, inputs: mpsc::Sender<Input>) {
-        let mut alarm = Alarm::new(ProblemSource::Hooks, inputs);
+        let mut alarm = Alarm::new(AlarmName::HookFailed, inputs);
         let mut changes = self.0.subscribe();
         loop {
             alarm.set(self.problems()).await;

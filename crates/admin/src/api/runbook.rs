@@ -37,11 +37,11 @@ mod tests {
     #[test]
     fn every_alarm_status_and_alert_has_a_section() {
         let page = html();
-        let alarms = AlarmName::ALL.map(|alarm| alarm.as_str().to_owned());
+        let alarms = AlarmName::all().map(|alarm| alarm.as_str().to_owned());
         let levels = Level::ALL.map(|level| format!("status-{}", level.as_str()));
         let rules = include_str!("../../../../config/prometheus/vipward.rules.yml");
         let links = rules.split("/runbook#").skip(1).filter_map(|rest| rest.split('\'').next());
-        for anchor in alarms.into_iter().chain(levels).chain(links.map(str::to_owned)) {
+        for anchor in alarms.chain(levels).chain(links.map(str::to_owned)) {
             assert!(page.contains(&format!("id=\"{anchor}\"")), "the runbook has no #{anchor}");
         }
     }

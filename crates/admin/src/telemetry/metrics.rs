@@ -187,7 +187,7 @@ impl Metrics {
         }
         all.gauges.preflight_ok.record(u64::from(status.preflight_problems.is_empty()), &[]);
 
-        for known in AlarmName::ALL {
+        for known in AlarmName::all() {
             let name = known.as_str();
             let raised = status.alarms.iter().any(|(raised, ..)| raised.as_str() == name);
             all.gauges.alarm.record(u64::from(raised), &[label("name", name)]);

@@ -210,7 +210,7 @@ impl Node {
             }
             Input::Preflight { problems } => self.on_preflight(now, problems, out),
             Input::Problems { with, problems } => {
-                Cx { now, shared: &mut self.shared, out }.report_problems(with.alarm(), &problems);
+                Cx { now, shared: &mut self.shared, out }.report_problems(with, &problems);
             }
             Input::DefaultRoutes(routes) => self.shared.default_routes = routes,
             Input::Director(director) => self.shared.director = director,

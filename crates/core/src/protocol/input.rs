@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterBinding, ArbiterOutcome};
 use crate::protocol::assignment::Assignment;
 use crate::protocol::command::Switchover;
@@ -206,8 +207,8 @@ pub enum Input {
     /// The problems that the daemon currently detects in one subsystem. They raise an alarm, but do not
     /// affect elections.
     Problems {
-        /// The subsystem that has the problems.
-        with: ProblemSource,
+        /// The subsystem's alarm, which the core does not raise itself.
+        with: AlarmName,
         /// One sentence per problem, with the remedy. An empty list clears the alarm.
         problems: Vec<Arc<str>>,
     },
@@ -302,47 +303,6 @@ pub enum Mismatch {
     Cluster,
     /// The two nodes run incompatible versions of vipward.
     Version,
-}
-
-/// A subsystem in which the daemon detects problems that raise an alarm.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum ProblemSource {
-    /// The certificates of this node and of its peers.
-    Certificates,
-    /// The addresses on which this node should listen.
-    LinkAddresses,
-    /// The configuration file on disk. While it is rejected, the previous configuration stays active.
-    File,
-    /// The number of connections to the read-only admin port.
-    ReadOnlyPort,
-    /// The real servers in the kernel's LVS table, compared with those in the LVS configuration file.
-    Servers,
-    /// The number of usable servers of the managed LVS services.
-    LvsTooFew,
-    /// Keeping the kernel's LVS table in line with the services that vipward manages.
-    LvsTable,
-    /// The usable real servers, compared with those of the other directors.
-    LvsDisagreement,
-    /// Other hosts' announcements of the layer 2 VIPs that this node serves.
-    Announcements,
-    /// The tunnel and nftables rules that forward connections between the load balancers of a `seamless` group.
-    Bridge,
-    /// Repeated failures of the local load balancer, during which its connections are tunnelled to a peer.
-    CrashLoop,
-    /// The end-to-end probe of a group's VIP.
-    Probe(GroupId),
-    /// This node's network path to a group's VIP, which the probe needs.
-    ProbePath(GroupId),
-    /// The certificates that the load balancer presents to HTTPS checks.
-    ServiceCertificates,
-    /// The addresses that health checks connect to.
-    CheckTargets,
-    /// The health checks that pass without evidence that the service works.
-    ExcusedChecks,
-    /// Delays in renewing the expiring nftables rule that allows traffic to layer 2 VIPs.
-    FirewallLock,
-    /// The hooks and webhooks.
-    Hooks,
 }
 
 /// The state of an LVS director, the load balancer in the kernel.

@@ -182,7 +182,7 @@ fn clock_skew_and_refused_reload_raise_alarms_until_cleared() {
     let skew = Some(ClockSkew::Ahead(std::time::Duration::from_secs(3600)));
     rig.input(Input::Clock { peer: B, skew });
     rig.input(Input::Problems {
-        with: ProblemSource::File,
+        with: AlarmName::ReloadRefused,
         problems: vec!["[timing]: misses is 1".into()],
     });
     let alarms = rig.node.status(rig.now).alarms;
@@ -191,18 +191,18 @@ fn clock_skew_and_refused_reload_raise_alarms_until_cleared() {
     assert!(clock.contains("lb-b is 3600 s ahead of this node's"), "{clock}");
     assert_eq!(reported(AlarmName::ReloadRefused), Some("[timing]: misses is 1"));
     rig.input(Input::Clock { peer: B, skew: None });
-    rig.input(Input::Problems { with: ProblemSource::File, problems: Vec::new() });
+    rig.input(Input::Problems { with: AlarmName::ReloadRefused, problems: Vec::new() });
     assert_eq!(rig.alarms(), []);
 }
 
 #[test]
-fn alarm_names_are_unique_and_sorted_by_severity() {
-    let names: Vec<&str> = AlarmName::ALL.iter().map(|name| name.as_str()).collect();
-    let mut once = names.clone();
-    once.sort_unstable();
-    once.dedup();
-    assert_eq!(once.len(), names.len());
-    assert!(AlarmName::ALL.is_sorted_by_key(|name| name.severity()));
+fn alarm_takes_its_group_and_a_variable_severity_from_its_subjects() {
+    let facts = |name: AlarmName| (name.as_str(), name.group(), name.severity());
+    let planned = AlarmName::NoStandby(WEB, Severity::Ticket);
+
+    assert_eq!(facts(planned), ("no-standby", Some(WEB), Severity::Ticket));
+    assert_eq!(facts(AlarmName::Clock(B)), ("clock", None, Severity::Note));
+    assert!(AlarmName::all().any(|name| name == AlarmName::NoStandby(WEB, Severity::Page)));
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn provoke(risk: Risk) -> Net {
         }
         Risk::TooFewServers => {
             let problems = vec!["one server is up".into()];
-            net.input(A, Input::Problems { with: ProblemSource::LvsTooFew, problems });
+            net.input(A, Input::Problems { with: AlarmName::LvsTooFew, problems });
         }
         Risk::StalledWorkers => {
             for _ in 0..3 {
@@ -119,7 +119,7 @@ fn a_milder_problem_does_not_hide_one_that_blocks() {
     let mut net = provoke(Risk::TooFewServers);
     fail_preflight(&mut net, A);
     let problems = vec!["status 503".into()];
-    net.input(W, Input::Problems { with: ProblemSource::Probe(WEB), problems });
+    net.input(W, Input::Problems { with: AlarmName::VipUnreachable(WEB), problems });
     net.run(H * 2);
 
     assert_eq!([B, W].map(|node| verdict(&net, node).clearance), [Clearance::AwaitsMaster; 2]);

@@ -95,7 +95,7 @@ fn drill_is_refused_if_cluster_has_any_problem() {
     let mut net = idle_cluster();
     net.input(
         A,
-        Input::Problems { with: ProblemSource::File, problems: vec!["misses is 1".into()] },
+        Input::Problems { with: AlarmName::ReloadRefused, problems: vec!["misses is 1".into()] },
     );
     assert_names(&said(net), &["reload-refused"]);
 

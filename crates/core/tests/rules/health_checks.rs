@@ -218,7 +218,7 @@ fn certificate_problem_only_raises_alarm() {
     // A certificate that is about to expire raises an alarm, but does not fail the preflight.
     let mut rig = standby_node();
     let ends = |at: &str| Input::Problems {
-        with: ProblemSource::Certificates,
+        with: AlarmName::Certificate,
         problems: vec![format!("ends {at}").into()],
     };
     let out = rig.input(ends("tomorrow"));
@@ -233,7 +233,7 @@ fn certificate_problem_only_raises_alarm() {
     // The certificate alarm shows the latest message, and stays raised until the problem is gone.
     assert_eq!(rig.input(ends("today")), []);
     assert_eq!(&*rig.node.status(rig.now).alarms[0].2, "ends today");
-    rig.input(Input::Problems { with: ProblemSource::Certificates, problems: Vec::new() });
+    rig.input(Input::Problems { with: AlarmName::Certificate, problems: Vec::new() });
     assert_eq!(rig.alarms(), []);
 }
 

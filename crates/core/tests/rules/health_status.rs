@@ -49,7 +49,8 @@ fn status_line(net: &Net, node: NodeId) -> String {
 #[test]
 fn master_reports_an_outage_while_every_peer_that_can_probe_fails() {
     let mut net = settled([A, B, W].map(checked));
-    let (probe, path) = (ProblemSource::Probe(GroupId(0)), ProblemSource::ProbePath(GroupId(0)));
+    let (probe, path) =
+        (AlarmName::VipUnreachable(GroupId(0)), AlarmName::ProbeUnanswered(GroupId(0)));
 
     for (node, with, is_raised, expected) in [
         (B, probe, true, Level::Ok),
@@ -81,7 +82,7 @@ fn master_reports_an_outage_only_for_the_group_whose_probes_fail() {
 
     for (failing, expected) in [(1, vec![GroupId(1)]), (0, vec![GroupId(0), GroupId(1)])] {
         for node in [B, W] {
-            let with = ProblemSource::Probe(GroupId(failing));
+            let with = AlarmName::VipUnreachable(GroupId(failing));
             net.input(node, Input::Problems { with, problems: vec!["status 502".into()] });
         }
         net.run(H * 3);
@@ -95,7 +96,7 @@ fn master_reports_an_outage_only_for_the_group_whose_probes_fail() {
 #[test]
 fn failing_end_to_end_probe_of_vip_reports_outage_but_causes_no_failover() {
     let mut net = settled([A, B, W].map(checked));
-    let with = ProblemSource::Probe(GroupId(0));
+    let with = AlarmName::VipUnreachable(GroupId(0));
     for node in [B, W] {
         net.input(node, Input::Problems { with, problems: vec!["status 503".into()] });
     }
@@ -109,7 +110,7 @@ fn failing_end_to_end_probe_of_vip_reports_outage_but_causes_no_failover() {
 #[test]
 fn too_few_real_servers_are_reported_as_risk_on_every_node() {
     let mut net = settled([A, B, W].map(checked));
-    let with = ProblemSource::LvsTooFew;
+    let with = AlarmName::LvsTooFew;
     for (node, level) in [(B, Level::Ok), (A, Level::AtRisk)] {
         net.input(node, Input::Problems { with, problems: vec!["no server is up".into()] });
         net.run(H * 20);
@@ -626,7 +627,7 @@ fn clients_are_not_reported_as_unaffected_while_a_check_of_the_master_is_excused
     assert_eq!(claims(&net), [true; 3]);
 
     let problems = vec!["some workers hang".into()];
-    net.input(A, Input::Problems { with: ProblemSource::ExcusedChecks, problems });
+    net.input(A, Input::Problems { with: AlarmName::CheckBlind, problems });
     net.run(H * 3);
     assert_eq!(claims(&net), [false; 3]);
 }

@@ -15,7 +15,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use vipward_core::{Input, ProblemSource, Timestamp};
+use vipward_core::{AlarmName, Input, Timestamp};
 use vipward_sys::clock;
 use vipward_sys::netlink::{Netlink, NetworkSnapshot};
 
@@ -117,7 +117,7 @@ impl ConflictMonitor {
             }
 
             if changed {
-                let (with, problems) = (ProblemSource::Announcements, conflicts.describe());
+                let (with, problems) = (AlarmName::AddressConflict, conflicts.describe());
                 let _ = inputs.send(Input::Problems { with, problems }).await; // Fails only at shutdown.
             }
             sleep(READ_INTERVAL).await;
@@ -314,7 +314,7 @@ mod tests {
                         break report;
                     }
                 };
-                let Some(Input::Problems { with: ProblemSource::Announcements, problems }) = report
+                let Some(Input::Problems { with: AlarmName::AddressConflict, problems }) = report
                 else {
                     panic!("{report:?}");
                 };

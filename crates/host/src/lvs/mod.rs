@@ -43,7 +43,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_config::LvsOnDown;
-use vipward_core::{Director, Forwarding, Input, NodeId, ProblemSource};
+use vipward_core::{AlarmName, Director, Forwarding, Input, NodeId};
 use vipward_sys::netlink::{Netlink, TunnelEndpoints, is_errno, is_permission_denied};
 
 /// The VXLAN network identifier that distinguishes vipward's sync tunnel from others.
@@ -192,9 +192,7 @@ async fn run(
                     view.send_replace(None);
 
                     let _ = inputs.send(Input::Director(None)).await;
-                    for with in
-                        [ProblemSource::Servers, ProblemSource::LvsTable, ProblemSource::LvsTooFew]
-                    {
+                    for with in [AlarmName::LvsServers, AlarmName::LvsTable, AlarmName::LvsTooFew] {
                         let _ = inputs.send(Input::Problems { with, problems: Vec::new() }).await;
                     }
 
@@ -324,7 +322,7 @@ struct LvsMonitor<'a> {
     /// The kernel's differences from the file, when they began, and whether they have been reported.
     differs: (Vec<String>, Instant, bool),
     /// The problems of managed services that the core was last sent.
-    alarms: HashMap<ProblemSource, Vec<String>>,
+    alarms: HashMap<AlarmName, Vec<String>>,
 }
 
 impl<'a> LvsMonitor<'a> {
@@ -402,7 +400,7 @@ impl<'a> LvsMonitor<'a> {
     /// Sends the problems of one alarm if they have changed.
     async fn alarm(
         &mut self,
-        with: ProblemSource,
+        with: AlarmName,
         current: Vec<String>,
     ) -> Result<(), mpsc::error::SendError<Input>> {
         if self.alarms.get(&with) != Some(&current) {
@@ -425,7 +423,7 @@ impl<'a> LvsMonitor<'a> {
             Err(error) => {
                 let manages = !self.settings.section.services.is_empty();
                 let problem = manages.then(|| format!("the LVS services are not managed: {error}"));
-                self.alarm(ProblemSource::LvsTable, Vec::from_iter(problem)).await?;
+                self.alarm(AlarmName::LvsTable, Vec::from_iter(problem)).await?;
                 // After any other error, the kernel may be forwarding.
                 let forwarding = matches!(error, LvsError::NoLvs)
                     .then(|| self.forwarding(&[], &sysctls, &BTreeMap::new()));
@@ -439,8 +437,8 @@ impl<'a> LvsMonitor<'a> {
                     .collect();
                 problems.extend(self.ineffective_weight(&managed, &drain_obstacles));
                 problems.extend(self.blocked_server(&services).await);
-                self.alarm(ProblemSource::LvsTooFew, too_few).await?;
-                self.alarm(ProblemSource::LvsTable, problems).await?;
+                self.alarm(AlarmName::LvsTooFew, too_few).await?;
+                self.alarm(AlarmName::LvsTable, problems).await?;
 
                 let mut missing = advice::missing(&services, &sysctls, wanted, any_scheduler);
                 let synced = wanted.then_some(sync.is_ok());
@@ -534,7 +532,7 @@ impl<'a> LvsMonitor<'a> {
         if lasts || *reported && known.is_empty() {
             *reported = lasts;
             let problems = known.iter().map(|it| it.as_str().into()).collect();
-            self.inputs.send(Input::Problems { with: ProblemSource::Servers, problems }).await?;
+            self.inputs.send(Input::Problems { with: AlarmName::LvsServers, problems }).await?;
         }
         Ok(remark)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use vipward_core::bridge::{Bridge, PeerProblem};
-use vipward_core::{GroupId, GroupStatus, Input, NodeId, ProblemSource, RoleName, Timestamp};
+use vipward_core::{AlarmName, GroupId, GroupStatus, Input, NodeId, RoleName, Timestamp};
 use vipward_sys::clock;
 
 use super::kernel::Installed;
@@ -130,7 +130,7 @@ impl Publisher {
     }
 
     async fn raise(&mut self, alarms: [Vec<Arc<str>>; 2]) {
-        let sources = [ProblemSource::Bridge, ProblemSource::CrashLoop];
+        let sources = [AlarmName::Seamless, AlarmName::CrashLoop];
         for ((with, problems), known) in sources.into_iter().zip(alarms).zip(&mut self.alarms) {
             if *known != problems {
                 known.clone_from(&problems);

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use vipward_core::{AddressId, GroupId, Input, Permit, ProblemSource, Timestamp};
+use vipward_core::{AddressId, AlarmName, GroupId, Input, Permit, Timestamp};
 use vipward_sys::clock;
 
 use super::{AnnouncedAddresses, Permits};
@@ -210,9 +210,7 @@ impl Worker {
 
     fn report(&self, problem: Option<String>) -> bool {
         let problems = problem.into_iter().map(Arc::from).collect();
-        self.inputs
-            .try_send(Input::Problems { with: ProblemSource::FirewallLock, problems })
-            .is_ok()
+        self.inputs.try_send(Input::Problems { with: AlarmName::FirewallLock, problems }).is_ok()
     }
 }
 
