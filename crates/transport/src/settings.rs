@@ -8,7 +8,7 @@ use vipward_core::{BootId, LinkId, NodeId};
 
 use super::auth::Keys;
 use super::tls::Tls;
-use super::wire::{JsonCache, Names, RequestKind};
+use super::wire::{Names, RequestKind};
 
 /// Limit on the node IDs that one process can assign. A configuration has at most nine nodes, but removed nodes keep
 /// their IDs.
@@ -137,7 +137,6 @@ impl Settings {
             addresses: self.nodes.iter().map(NodeLinks::address_list).collect(),
             me: self.me,
             groups: self.groups.clone(),
-            json_cache: JsonCache::default(),
         }
     }
 }

@@ -15,7 +15,6 @@ const GROUPS: [&str; 2] = ["api", "web"];
 /// The names of a test cluster with three nodes and two groups.
 pub(crate) fn names() -> Names {
     Names {
-        json_cache: super::JsonCache::default(),
         nodes: NODES.iter().map(ToString::to_string).collect(),
         addresses: (1..=3).map(|host| Some(format!("10.0.0.{host}:7400"))).collect(),
         me: NodeId(0),

@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 use vipward_core::{Admission, Exception, Reference};
 
-use super::json_cache::Json;
 use super::{Names, WireError, bounds, digest};
 
 /// The version and hash of the reference configuration, against which each node's configuration is compared.
@@ -24,24 +23,6 @@ impl WireReference {
     pub(super) fn decode(self) -> Result<Reference, WireError> {
         let version = bounds::version(self.term, self.count)?;
         Ok(Reference { version, digest: digest(&self.digest)? })
-    }
-
-    /// Encodes the reference configuration's version and digest for a heartbeat or its response, using the JSON cache.
-    pub(super) fn write(
-        reference: Option<Reference>,
-        names: &Names,
-    ) -> Result<Option<Json<'static>>, WireError> {
-        reference
-            .map(|it| names.json_cache.reference.write(&it, |it| Self::encode(*it)))
-            .transpose()
-    }
-
-    /// Decodes the reference configuration's version and digest in a heartbeat or its response, using the JSON cache.
-    pub(super) fn read(
-        json: Option<Json<'_>>,
-        names: &Names,
-    ) -> Result<Option<Reference>, WireError> {
-        json.map(|json| names.json_cache.reference.read(&json, Self::decode)).transpose()
     }
 }
 

@@ -17,7 +17,6 @@ use super::check_failure::WireFailure;
 use super::comparison::WireComparison;
 use super::consistency::{WireAdmission, WireReference};
 use super::election::WireWithdrawal;
-use super::json_cache::Json;
 use super::{
     FromPeer, Names, WireError, WireStanding, bounds, digest, micros, priority, sanitize_text,
 };
@@ -43,7 +42,7 @@ pub(super) struct WireHeartbeat<'a> {
     up_for_us: u64,
     standing: WireStanding,
     #[serde(borrow)]
-    digest: Json<'a>,
+    digest: Cow<'a, str>,
     /// The digest of the sender's configuration files on disk, whether loaded or not; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     contents: Option<String>,
@@ -74,8 +73,8 @@ pub(super) struct WireHeartbeat<'a> {
     /// The digest of the settings that all nodes share, including vote-only witnesses; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
-    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
-    reference: Option<Json<'a>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reference: Option<WireReference>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     admissions: Vec<WireAdmission>,
     preflight_ok: bool,
@@ -315,7 +314,7 @@ impl<'a> WireHeartbeat<'a> {
             sent_at_ns: beat.sent_at.as_nanos(),
             up_for_us: micros(beat.up_for),
             standing: beat.standing.into(),
-            digest: names.json_cache.digest.write(&beat.digest, ToString::to_string)?,
+            digest: beat.digest.to_string().into(),
             contents: (beat.contents != beat.digest).then(|| beat.contents.to_string()),
             loaded: (beat.loaded != beat.digest).then(|| beat.loaded.to_string()),
             loadable: (beat.loadable != beat.loaded).then(|| beat.loadable.to_string()),
@@ -329,7 +328,7 @@ impl<'a> WireHeartbeat<'a> {
                 .as_ref()
                 .map(|names| names.iter().map(ToString::to_string).collect()),
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
-            reference: WireReference::write(beat.reference, names)?,
+            reference: beat.reference.map(WireReference::encode),
             admissions: WireAdmission::encode_all(&beat.admissions, names)?,
             preflight_ok: beat.preflight_ok,
             preflight_reason: beat.preflight_reason.as_deref().map(str::to_owned),
@@ -357,7 +356,7 @@ impl<'a> WireHeartbeat<'a> {
     }
 
     pub(super) fn decode(self, names: &Names) -> Result<Heartbeat, WireError> {
-        let whole = names.json_cache.digest.read(&self.digest, |text: String| digest(&text))?;
+        let whole = digest(&self.digest)?;
         let loaded = self.loaded.as_deref().map_or(Ok(whole), digest)?;
 
         Ok(Heartbeat {
@@ -378,7 +377,7 @@ impl<'a> WireHeartbeat<'a> {
                 names.iter().take(MAX_CERTIFICATES).map(|name| sanitize_text(name)).collect()
             }),
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
-            reference: WireReference::read(self.reference, names)?,
+            reference: self.reference.map(WireReference::decode).transpose()?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,
             preflight_ok: self.preflight_ok,
             preflight_reason: self.preflight_reason.as_deref().map(sanitize_text),
@@ -463,16 +462,16 @@ pub(super) struct WireHeartbeatAnswer<'a> {
     /// How much longer the responder refuses to vote because it recently restarted, in microseconds.
     muted_us: u64,
     ceiling: u64,
-    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
-    reference: Option<Json<'a>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reference: Option<WireReference>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     admissions: Vec<WireAdmission>,
     /// How long the heartbeat's sender was unreachable before its daemon restarted, as observed by the responder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     away_us: Option<u64>,
     /// The current voter list, as a map from names to link addresses.
-    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
-    voters: Option<Json<'a>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    voters: Option<BTreeMap<String, String>>,
     /// During a membership change, the oldest voter list that is still active. It must be the oldest, because peers
     /// with an older version ignore `further_voters`. A newer list here would make them consider a change complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -546,17 +545,16 @@ impl WirePromise<'_> {
 
 impl<'a> WireHeartbeatAnswer<'a> {
     pub(super) fn encode(answer: &HeartbeatAnswer, names: &'a Names) -> Result<Self, WireError> {
-        let voters = |it: &Membership| names.json_cache.voters.write(&it.voters, Voters::to_map);
         let former = answer.membership.as_ref().map_or(&[][..], |it| &it.former);
         Ok(Self {
             send: answer.send.0,
             sent_at_ns: answer.sent_at.as_nanos(),
             muted_us: micros(answer.muted),
             ceiling: answer.ceiling.0,
-            reference: WireReference::write(answer.reference, names)?,
+            reference: answer.reference.map(WireReference::encode),
             admissions: WireAdmission::encode_all(&answer.admissions, names)?,
             away_us: answer.away.map(micros),
-            voters: answer.membership.as_ref().map(voters).transpose()?,
+            voters: answer.membership.as_ref().map(|membership| membership.voters.to_map()),
             former_voters: former.split_last().map(|(first, _)| first.to_map()),
             further_voters: former
                 .split_last()
@@ -583,18 +581,16 @@ impl<'a> WireHeartbeatAnswer<'a> {
     }
 
     pub(super) fn decode(self, names: &Names) -> Result<HeartbeatAnswer, WireError> {
-        let listed = |voters: BTreeMap<String, String>| Ok(voters.into_iter().collect());
-        let voters = self.voters.map(|voters| names.json_cache.voters.read(&voters, listed));
         Ok(HeartbeatAnswer {
             send: SendNumber(self.send),
             sent_at: Timestamp::from_nanos(self.sent_at_ns),
             muted: Duration::from_micros(self.muted_us),
             ceiling: bounds::term(self.ceiling)?,
-            reference: WireReference::read(self.reference, names)?,
+            reference: self.reference.map(WireReference::decode).transpose()?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,
             away: self.away_us.map(Duration::from_micros),
-            membership: voters.transpose()?.map(|voters| Membership {
-                voters,
+            membership: self.voters.map(|voters| Membership {
+                voters: voters.into_iter().collect(),
                 former: (self.further_voters.into_iter().chain(self.former_voters))
                     .map(|former| former.into_iter().collect())
                     .collect(),

@@ -18,7 +18,6 @@ mod election;
 #[cfg(test)]
 mod fuzz;
 mod heartbeat;
-mod json_cache;
 mod operator;
 mod query;
 #[cfg(test)]
@@ -28,7 +27,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 pub(super) use election::{decode_vote_answers, decode_votes, is_batch, join};
-pub(super) use json_cache::JsonCache;
 pub(super) use query::{Chunk, Page};
 pub use query::{MAX_CHUNK_BYTES, PeerQuery, QueryRefusal};
 use serde::{Deserialize, Serialize};
@@ -140,8 +138,6 @@ pub(super) struct Names {
     pub(super) me: NodeId,
     /// Group names, indexed by [`GroupId`].
     pub(super) groups: Vec<String>,
-    /// The cached JSON of the configuration hash, reference configuration and voter list that this node encoded last.
-    pub(super) json_cache: JsonCache,
 }
 
 impl Names {

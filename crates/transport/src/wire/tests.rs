@@ -32,26 +32,6 @@ proptest! {
     }
 
     #[test]
-    fn json_cache_does_not_affect_round_trips(
-        messages in prop::collection::vec((request(), answer()), 2..8),
-    ) {
-        let (writer, reader) = (names(), names());
-        for (request, answer) in messages {
-            let asked = encode_request(&request, &writer).unwrap();
-            let answered = encode_answer(&answer, &writer).unwrap();
-            // The writer's cache holds this message's values, and the reader's holds different ones.
-            for names in [&writer, &reader] {
-                let read = decode_request(RequestKind::of(&request), names.me, &asked, names).unwrap();
-                prop_assert_eq!(&read, &request);
-                let (read, _) = decode_answer(kind_of(&answer), &answered, names).unwrap();
-                prop_assert_eq!(&read, &answer);
-            }
-            encode_request(&request, &reader).unwrap();
-            encode_answer(&answer, &reader).unwrap();
-        }
-    }
-
-    #[test]
     fn vote_batches_round_trip(asked in prop::collection::vec(vote_request(), 1..4)) {
         let written = asked.iter().map(|vote| {
             encode_request(&Request::Vote(vote.clone()), &names()).unwrap()
