@@ -70,7 +70,7 @@ pub(super) enum DrillCommand {
         /// The URL of the service on its VIP.
         url: HttpTarget,
         /// Stop after this duration.
-        #[arg(long = "for", value_name = "D", value_parser = humantime::parse_duration)]
+        #[arg(long = "for", value_name = "D", value_parser = vipward_sys::duration::parse)]
         lasts: Option<Duration>,
         /// Print one JSON document.
         #[arg(long)]
@@ -146,7 +146,7 @@ pub(super) struct FaultArgs {
 
 /// Parses the duration of one phase of a drill.
 fn period(text: &str) -> Result<Duration, String> {
-    let period = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let period = vipward_sys::duration::parse(text).map_err(|error| error.to_string())?;
     let is_valid = (Duration::from_secs(1)..=Duration::from_secs(600)).contains(&period);
     is_valid.then_some(period).ok_or_else(|| "must be between 1s and 10min".to_owned())
 }

@@ -219,7 +219,7 @@ enum Command {
     /// Configuration drift is accepted. On timeout, the exit code is 1, or 3 if the daemon is unreachable.
     Wait {
         /// Fail after this duration, and show the unmet conditions. `0s` checks once.
-        #[arg(long, value_name = "D", value_parser = humantime::parse_duration, default_value = "5m")]
+        #[arg(long, value_name = "D", value_parser = vipward_sys::duration::parse, default_value = "5m")]
         timeout: Duration,
         #[command(flatten)]
         allowed: wait::Allowed,

@@ -253,7 +253,8 @@ fn change_rule(rules: &mut SignalRules, change: &str) -> Result<(), String> {
             change.level = Some(config::parse_percentage(value).map_err(|error| error.to_string())?)
         }
         ("hold", _) => {
-            change.hold = Some(humantime::parse_duration(value).map_err(|error| error.to_string())?)
+            change.hold =
+                Some(vipward_sys::duration::parse(value).map_err(|error| error.to_string())?)
         }
         ("move", "true" | "false") => change.moves = Some(value == "true"),
         _ => return Err(how.to_owned()),

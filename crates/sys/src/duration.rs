@@ -13,6 +13,7 @@ const MAX_DIGITS: usize = 11;
 /// # Errors
 ///
 /// If the text is not a duration, or has too many digits.
+#[allow(clippy::disallowed_methods)] // This is the guard that other callers must use.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     if text.chars().filter(char::is_ascii_digit).count() > MAX_DIGITS {
         return Err(DurationError::NumberOverflow);

@@ -136,7 +136,7 @@ pub(crate) fn core(
 ) -> Result<vipward_core::Config, config::UnknownNodeError> {
     let mut core = config.core(name)?;
     let settles = std::env::var("VIPWARD_DRILL_SETTLES").ok();
-    let settles = settles.and_then(|text| humantime::parse_duration(&text).ok());
+    let settles = settles.and_then(|text| vipward_sys::duration::parse(&text).ok());
     core.drills = core.drills.map(|usual| settles.unwrap_or(usual));
     Ok(core)
 }
