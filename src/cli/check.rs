@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use vipward_admin::api::{
     CheckFinding, CheckReport, Client, ClientError, FindingSeverity, StatusDocument,
 };
-use vipward_aws::arbiter::{self, Arbiter};
+use vipward_aws::arbiter::Arbiter;
 use vipward_cloud::{AddressProvider, command};
 use vipward_config::{self as config, Config, NodeChoice};
 use vipward_core::{BootId, NodeId, WriteBudget};
@@ -345,20 +345,10 @@ async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
         return;
     };
     let arbiter = Arbiter::connect(settings, cloud.ec2(), std::sync::Arc::new(()));
-    if !arbiter.wait_ready(CLOUD_READY_TIMEOUT).await {
-        let (unfit, why) = (arbiter::UNUSABLE_PREFIX, arbiter::NO_REGION_MESSAGE);
-        return findings.problem(&format!("{unfit}: {why}"));
-    }
-
-    match arbiter.preflight().await {
-        Some(problem) => findings.problem(&format!("{}: {problem}", arbiter::UNUSABLE_PREFIX)),
-        None => findings.good(arbiter::USABLE_MESSAGE),
-    }
-
-    let budget = identified.config.core(&identified.name).ok().and_then(|it| WriteBudget::of(&it));
-    if let Some(message) = budget.zip(arbiter.write_time()).and_then(|(it, took)| it.warning(took))
-    {
-        findings.cloud(&CheckFinding { severity: FindingSeverity::Warning, message });
+    let core = identified.config.core(&identified.name).ok();
+    let budget = core.and_then(|core| WriteBudget::of(&core));
+    for finding in daemon::arbiter_findings(&arbiter, budget, CLOUD_READY_TIMEOUT).await {
+        findings.cloud(&finding);
     }
 }
 

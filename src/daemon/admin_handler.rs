@@ -10,7 +10,7 @@ use vipward_admin::api::{
 };
 use vipward_admin::journal::{Journal, JournalQuery, parse_since};
 use vipward_admin::names::Names;
-use vipward_aws::arbiter::{self, Arbiter};
+use vipward_aws::arbiter::Arbiter;
 use vipward_aws::ec2::Ec2;
 use vipward_cloud::AddressProvider;
 use vipward_config::Config;
@@ -245,30 +245,13 @@ impl AdminHandler {
         findings
             .extend(found.map(|message| CheckFinding { severity: FindingSeverity::Ok, message }));
 
+        let status = self.status().await;
         if let Some(arbiter) = &self.arbiter {
-            let tried = match arbiter.wait_ready(RESPONSE_TIMEOUT).await {
-                true => arbiter.preflight().await,
-                false => Some(arbiter::NO_REGION_MESSAGE.into()),
-            };
-            let (severity, message) = match tried {
-                Some(problem) => {
-                    (FindingSeverity::Error, format!("{}: {problem}", arbiter::UNUSABLE_PREFIX))
-                }
-                None => (FindingSeverity::Ok, arbiter::USABLE_MESSAGE.to_owned()),
-            };
-            findings.push(CheckFinding { severity, message });
+            let budget = status.as_ref().and_then(|status| status.arbiter_write_budget);
+            findings.extend(super::arbiter_findings(arbiter, budget, RESPONSE_TIMEOUT).await);
         }
 
-        if let Some(status) = self.status().await {
-            let write_time = self.arbiter.as_ref().and_then(Arbiter::write_time);
-            let timed = status.arbiter_write_budget.zip(write_time);
-            let slow = timed.and_then(|(budget, write_time)| budget.warning(write_time));
-            findings.extend(
-                slow.map(|message| CheckFinding { severity: FindingSeverity::Warning, message }),
-            );
-            findings.extend(self.interval_finding(&status));
-        }
-
+        findings.extend(status.and_then(|status| self.interval_finding(&status)));
         findings.extend(bridge::findings(&self.bridge.borrow()));
         findings
     }

@@ -42,6 +42,7 @@
 
 mod admin_handler;
 mod admin_overload;
+mod arbiter_findings;
 mod bridge;
 mod certificates;
 mod check_watch;
@@ -86,6 +87,7 @@ mod unloaded_file;
 mod vip_probe;
 mod watchdog;
 
+pub(crate) use arbiter_findings::arbiter_findings;
 pub(crate) use certificates::Certificates;
 pub(crate) use identity::{NodeIdentity, identify, identify_in};
 pub(crate) use notifications::unusable_hooks;

@@ -13,12 +13,13 @@ use jiff::{SignedDuration, Timestamp as WallTime};
 use serde::Serialize;
 use serde_json::{Value, json};
 use vipward_core::Timestamp;
+use vipward_sys::clock;
 
 use super::faults::Faults;
 use super::record::{CallOutcome, RecordedCall};
 use super::resources::Resources;
 use super::routes::Routes;
-use super::server::{CloudState, boot_time};
+use super::server::CloudState;
 use super::state::{Association, Holders};
 
 /// The path prefix of the admin API. The EC2 API uses only `/`.
@@ -201,7 +202,7 @@ struct Clocks {
 
 impl Clocks {
     fn now() -> Self {
-        Self { wall: WallTime::now(), boot: boot_time() }
+        Self { wall: WallTime::now(), boot: clock::now() }
     }
 
     /// Adds the wall-clock time to a boot time, using the current offset between the two clocks.

@@ -8,8 +8,8 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
+use vipward_sys::clock;
 
-use super::server::boot_time;
 use super::{AutoCreate, SimulatedCloud, SimulatedCloudOptions};
 
 async fn cloud() -> SimulatedCloud {
@@ -133,9 +133,9 @@ async fn traffic_follows_the_latest_holder_after_its_lag() {
 #[tokio::test]
 async fn a_new_connection_is_usable_after_the_connect_latency() {
     let cloud = cloud().await;
-    let began = boot_time();
+    let began = clock::now();
     associate(&cloud, r#"{"connect_latency":"120ms"}"#, "eni-a").await;
-    assert!(boot_time().since(began) >= Duration::from_millis(120));
+    assert!(clock::now().since(began) >= Duration::from_millis(120));
 }
 
 #[tokio::test]

@@ -9,13 +9,14 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Request as HttpRequest, Response, StatusCode};
+use vipward_sys::clock;
 
 use super::call::{Parameters, Request};
 use super::ec2_error::Ec2Error;
 use super::engine::{Effect, Plan, PlannedAnswer};
 use super::record::Caller;
 use super::reply::Reply;
-use super::server::{CloudState, boot_time};
+use super::server::CloudState;
 
 /// The maximum number of tasks, counting delayed calls and connections.
 pub(crate) const MAX_TASKS: usize = 10_000;
@@ -46,7 +47,7 @@ pub(crate) async fn answer(
         Ok(parameters) => parameters,
         Err(status) => return Ok(plain(status)),
     };
-    let plan = shared.engine().arrive(boot_time(), &caller, Request::parse(parameters));
+    let plan = shared.engine().arrive(clock::now(), &caller, Request::parse(parameters));
     carry_out(plan, shared).await
 }
 
@@ -63,7 +64,7 @@ async fn carry_out(plan: Plan, shared: Arc<CloudState>) -> Result<Response<Body>
         }
         PlannedAnswer::Closed { after } => {
             wait(after, effect_after, &mut landing).await;
-            shared.engine().answered(boot_time(), sequence, "closed");
+            shared.engine().answered(clock::now(), sequence, "closed");
             return Err(ClosedError);
         }
         PlannedAnswer::Never => {
@@ -76,7 +77,7 @@ async fn carry_out(plan: Plan, shared: Arc<CloudState>) -> Result<Response<Body>
         Ok(reply) => (200, "ok", reply.to_xml(&action, &request_id)),
         Err(error) => (error.status, error.code.as_ref(), error.to_xml(&request_id)),
     };
-    shared.engine().answered(boot_time(), sequence, code);
+    shared.engine().answered(clock::now(), sequence, code);
     Ok(document(status, &request_id, xml))
 }
 
@@ -111,7 +112,7 @@ async fn land(
     }
     if shared.tasks.len() > MAX_TASKS {
         let error = Ec2Error::unavailable();
-        shared.engine().refused(boot_time(), sequence, &error);
+        shared.engine().refused(clock::now(), sequence, &error);
         return Err(error);
     }
 

@@ -13,11 +13,12 @@ use hyper::body::Incoming;
 use hyper::header::{ETAG, HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::{Method, Request, Response, StatusCode};
 use sha2::{Digest as _, Sha256};
+use vipward_sys::clock;
 
 use super::faults::Answer;
 use super::handler::{ClosedError, UNANSWERED_TIMEOUT, access_key};
 use super::record::Caller;
-use super::server::{CloudState, boot_time};
+use super::server::CloudState;
 
 /// The maximum object size in bytes.
 const MAX_OBJECT_SIZE: usize = 64 * 1024;
@@ -93,7 +94,7 @@ pub(crate) async fn answer(
         return Ok(refusal((StatusCode::BAD_REQUEST, "EntityTooLarge")));
     };
 
-    let (fault, throttled) = shared.engine().meets(boot_time(), &caller, action);
+    let (fault, throttled) = shared.engine().meets(clock::now(), &caller, action);
     if fault.black_hole == Some(true) {
         tokio::time::sleep(UNANSWERED_TIMEOUT).await;
         return Err(ClosedError);

@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
-use vipward_core::Timestamp;
+use vipward_sys::clock;
 
 use super::admin;
 use super::ec2_error::Ec2Error;
@@ -260,20 +260,12 @@ impl CloudState {
         let mut engine = self.engine();
         let before = engine.cloud.revision;
         // Read the clock under the lock, so that effects are applied in the order of their timestamps.
-        let result = engine.land(boot_time(), sequence, effect);
+        let result = engine.land(clock::now(), sequence, effect);
         if engine.cloud.revision != before {
             self.publish(&engine, effect.traffic_lag);
         }
         result
     }
-}
-
-/// Reads `CLOCK_BOOTTIME`, which includes suspended time. The daemon's timelines use the same clock.
-pub(crate) fn boot_time() -> Timestamp {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
-    Timestamp::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
 async fn accept(listener: TcpListener, shared: Arc<CloudState>) {
@@ -307,7 +299,7 @@ async fn connection(
 ) {
     // Each response is one small segment, so Nagle's algorithm would only delay it.
     let _best_effort = stream.set_nodelay(true);
-    let usable = boot_time() + shared.engine().faults().connect_latency.unwrap_or_default();
+    let usable = clock::now() + shared.engine().faults().connect_latency.unwrap_or_default();
 
     let service = service_fn(move |request: Request<Incoming>| {
         let (admin, shared) = (admin.clone(), Arc::clone(&shared));
@@ -317,7 +309,7 @@ async fn connection(
                 return answer.map_err(|never| match never {});
             }
 
-            let handshake = usable.since(boot_time());
+            let handshake = usable.since(clock::now());
             if !handshake.is_zero() {
                 tokio::time::sleep(handshake).await;
             }
