@@ -13,7 +13,7 @@ use vipward_admin::api::{
 use vipward_aws::arbiter::Arbiter;
 use vipward_cloud::{AddressProvider, command};
 use vipward_config::{self as config, Config, NodeChoice};
-use vipward_core::{BootId, NodeId, WriteBudget};
+use vipward_core::{BootId, CheckState, NodeId, Standing, WriteBudget};
 use vipward_transport::{self as transport, LinkReport};
 
 use super::print::err;
@@ -218,9 +218,9 @@ async fn status_after_startup(daemon: &Client) -> Result<StatusDocument, ClientE
 }
 
 fn may_be_blocked_by_startup(status: &StatusDocument) -> bool {
-    let is_starting = status.standing == "joining"
+    let is_starting = status.standing == Standing::Joining
         || status.muted_ms > 0
-        || status.checks.iter().any(|check| check.state == "unknown");
+        || status.checks.iter().any(|check| check.state == CheckState::Unknown);
     is_starting && takeover_obstacles(status).next().is_some()
 }
 

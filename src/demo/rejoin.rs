@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde::Serialize;
 use serde_json::Value;
-use vipward_core::Timestamp;
+use vipward_core::{Standing, Timestamp};
 use vipward_sys::clock;
 
 use super::client::REQUEST_INTERVAL;
@@ -133,7 +133,7 @@ async fn reached(
         };
         if let Some(status) = lab.status(host).await
             && status["standing"] == standing
-            && (standing != "quarantined" || compared(&status))
+            && (*standing != Standing::Quarantined || compared(&status))
         {
             return Ok((clock::now(), status));
         }

@@ -7,7 +7,7 @@ use jiff::SignedDuration;
 use tokio::time::{Instant, sleep};
 use vipward_admin::api::{DrillStepDocument, OperatorCommand, StatusDocument, SwitchoverCommand};
 use vipward_config::drill_id;
-use vipward_core::DrillKind;
+use vipward_core::{DrillKind, Standing};
 
 use super::driver::{Driver, RECORD_TIMEOUT, millis, moment, refusals};
 use super::fault::{self, ActiveFault, PacketBlock};
@@ -302,7 +302,7 @@ impl Driver<'_> {
 
 /// Whether a node is healthy and can vote. Probation is normal after a long absence.
 fn has_recovered(status: &StatusDocument) -> bool {
-    let eligible = matches!(status.standing.as_str(), "ready" | "probation")
+    let eligible = (status.standing == Standing::Ready || status.standing == Standing::Probation)
         || status.groups.iter().all(|group| group.priority.is_none());
     eligible
         && status.groups.iter().all(|group| group.master.is_some())

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use vipward_admin::api::StatusDocument;
 use vipward_config::{Config, Drills, LvsProbe};
-use vipward_core::DrillKind;
+use vipward_core::{DrillKind, RoleName};
 
 use super::fault::{Direction, PacketBlock};
 use super::options::DrillOptions;
@@ -31,7 +31,7 @@ pub(super) fn lasts(kind: DrillKind, drills: Option<&Drills>) -> Duration {
 
 /// The groups of which this node is master.
 pub(super) fn led(status: &StatusDocument, only: Option<&str>) -> Vec<String> {
-    let mine = status.groups.iter().filter(|group| group.role == "master");
+    let mine = status.groups.iter().filter(|group| group.role == RoleName::Master);
     mine.filter(|group| only.is_none_or(|name| name == group.name))
         .map(|group| group.name.clone())
         .collect()

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use vipward_admin::api::CheckDocument;
 use vipward_config::{Address, Config, Node};
-use vipward_core::{CheckEffect, NodeId};
+use vipward_core::{CheckEffect, CheckState, NodeId};
 use vipward_host::checks::{self, CheckOutcome};
 use vipward_host::kernel;
 use vipward_host::prevention::{ena_warning, is_available};
@@ -71,7 +71,7 @@ pub(super) fn report_checks(checks: &[CheckDocument], findings: &mut Findings) {
     for CheckDocument { name, state, reason, runs, fatal, .. } in checks {
         match (reason, runs) {
             (None, _) => findings.good(format_args!("check {name}: {state}")),
-            (Some(why), true) if *fatal && state != "passing" => {
+            (Some(why), true) if *fatal && *state != CheckState::Passing => {
                 findings.problem(&format!("check {name}: {state}: {why}; {FATAL_ADVICE}"))
             }
             (Some(why), true) => err(format_args!("warning: check {name}: {state}: {why}")),

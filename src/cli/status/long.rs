@@ -8,6 +8,7 @@ use vipward_admin::api::{
     ArbiterDocument, FailoverDocument, GroupDocument, LvsDocument, LvsServerDocument, PeerDocument,
     StatusDocument,
 };
+use vipward_core::{CheckState, RoleName};
 
 use super::short;
 use crate::cli::style::{BAD, FAINT, GOOD, STRONG};
@@ -54,7 +55,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     }
     short::write_peer_alarms(text, &status.peers)?;
 
-    let unlisted = |_: &&str| status.checks.iter().all(|check| check.state != "failing");
+    let unlisted = |_: &&str| status.checks.iter().all(|check| check.state != CheckState::Failing);
     let built_in = status.failing.as_deref().filter(unlisted);
     if !status.checks.is_empty() || built_in.is_some() {
         writeln!(text, "\n{FAINT}checks{FAINT:#}")?;
@@ -64,7 +65,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     }
 
     for check in &status.checks {
-        let style = if check.state == "passing" { GOOD } else { BAD };
+        let style = if check.state == CheckState::Passing { GOOD } else { BAD };
         writeln!(
             text,
             "  {:<12} {style}{}{style:#} {FAINT}since {}{FAINT:#}{}",
@@ -82,7 +83,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     }
 
     // A witness runs no preflight.
-    let tries = status.groups.iter().any(|group| group.role != "none");
+    let tries = status.groups.iter().any(|group| group.role != RoleName::None);
     if let (true, Some(ago)) = (tries && status.preflight.ok, status.preflight.checked_ms_ago) {
         let ago = Duration::from_millis(ago).as_secs();
         writeln!(text, "\npreflight {GOOD}passed{GOOD:#} {FAINT}{ago} s ago{FAINT:#}")?;
@@ -111,7 +112,7 @@ fn write_group(text: &mut String, group: &GroupDocument) -> std::fmt::Result {
         text,
         "\ngroup {STRONG}{}{STRONG:#}: {style}{}{style:#}, master {STRONG}{}{STRONG:#}, term {}",
         group.name,
-        if role == "none" { "not a member" } else { short::role_label(role) },
+        if *role == RoleName::None { "not a member" } else { short::role_label(role) },
         group.master.as_deref().unwrap_or("none"),
         group.term
     )?;
@@ -121,7 +122,7 @@ fn write_group(text: &mut String, group: &GroupDocument) -> std::fmt::Result {
         let lowered = if effective == own { "" } else { ", lowered by its checks" };
         write!(text, ", priority {effective} of {own}{lowered}")?;
     }
-    if role == "master" {
+    if *role == RoleName::Master {
         write!(text, ", lease {} ms", group.lease_left_ms)?;
     }
     writeln!(text)?;

@@ -10,7 +10,7 @@ use vipward_admin::api::{
     AlarmDocument, CheckDocument, Client, FailoverDocument, GroupDocument, PeerDocument,
     StatusDocument, VerdictDocument,
 };
-use vipward_core::Level;
+use vipward_core::{CheckState, Level, OwnershipName, RoleName, Standing};
 
 use crate::cli::operator::report_client_error;
 use crate::cli::style::{BAD, FAINT, GOOD, STRONG};
@@ -95,8 +95,8 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
     let last = status.last_failover.as_ref();
     // A new master records its failover only after the claim.
     let unfinished = |group: &&GroupDocument| {
-        group.role == "master"
-            && group.addresses.iter().any(|address| address.ownership != "owned")
+        group.role == RoleName::Master
+            && group.addresses.iter().any(|address| address.ownership != OwnershipName::Owned)
             && last.is_none_or(|last| last.group != group.name || last.term < group.term)
     };
     match groups.iter().find(unfinished) {
@@ -111,7 +111,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
 
 /// A role as shown to people. The JSON name of a standby is `backup`, as in VRRP.
 pub(super) fn role_label(role: &str) -> &str {
-    if role == "backup" { "standby" } else { role }
+    if *role == RoleName::Backup { "standby" } else { role }
 }
 
 /// This node's role in each group.
@@ -123,7 +123,7 @@ fn roles(groups: &[GroupDocument]) -> String {
             format!(" ({})", few.iter().map(role).collect::<Vec<_>>().join(", "))
         }
         many => {
-            let led = many.iter().filter(|group| group.role == "master").count();
+            let led = many.iter().filter(|group| group.role == RoleName::Master).count();
             format!(" (master of {led} of {} groups)", many.len())
         }
     }
@@ -161,8 +161,9 @@ pub(super) fn write_probes(page: &mut String, groups: &[GroupDocument]) -> fmt::
             _ => FAINT,
         };
         let gap = if index == 0 { "\n" } else { "" };
-        let (group, serves) = (&group.name, matches!(group.role.as_str(), "master" | "holding"));
-        if serves && probe.state == "unknown" {
+        let (group, serves) =
+            (&group.name, group.role == RoleName::Master || group.role == RoleName::Holding);
+        if serves && probe.state == CheckState::Unknown {
             writeln!(page, "{gap}VIP probe of {group}: runs on the other nodes")?;
             continue;
         }
@@ -175,7 +176,7 @@ pub(super) fn write_probes(page: &mut String, groups: &[GroupDocument]) -> fmt::
 
 /// This node's failing checks, each with its target, duration and reason.
 fn write_reasons(page: &mut String, checks: &[CheckDocument]) -> fmt::Result {
-    for check in checks.iter().filter(|check| check.state == "failing") {
+    for check in checks.iter().filter(|check| check.state == CheckState::Failing) {
         let CheckDocument { name, target, since, reason, .. } = check;
         let target = if target.is_empty() { String::new() } else { format!(" ({target})") };
         let reason = reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
@@ -330,7 +331,7 @@ fn own_row(status: &StatusDocument, groups: &[GroupDocument], me: &str) -> Row {
     let checks = &status.checks;
     let member = groups.iter().any(|group| group.priority.is_some());
 
-    let failing = checks.iter().filter(|check| check.state == "failing");
+    let failing = checks.iter().filter(|check| check.state == CheckState::Failing);
     let failing: Vec<&str> = failing.map(|check| check.name.as_str()).collect();
     let checks = match (failing.as_slice(), status.failing.as_deref()) {
         ([], Some(built_in)) => failing_check(built_in),
@@ -343,7 +344,7 @@ fn own_row(status: &StatusDocument, groups: &[GroupDocument], me: &str) -> Row {
     let calls = preflight(member.then_some(status.preflight.ok));
     let consistent = status.reference.as_ref().and_then(|reference| reference.consistent);
     let (role, takes_over) = standing(groups, me, member, Some(&status.standing));
-    let holding = groups.iter().any(|group| group.role == "holding");
+    let holding = groups.iter().any(|group| group.role == RoleName::Holding);
     let role = if holding { bad("holding") } else { role };
 
     let cells =
@@ -429,7 +430,7 @@ fn standing(
         .map(|group| group.name.as_str())
         .collect();
     let role = match led.as_slice() {
-        [] if standing == "ready" => ("standby".into(), Style::new()),
+        [] if *standing == Standing::Ready => ("standby".into(), Style::new()),
         [] => bad(standing),
         led if led.len() == groups.len() => good("master"),
         [one] => good(&format!("master of {one}")),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use vipward_admin::api::{CheckDocument, GroupDocument, StatusDocument, SuccessorDocument};
-use vipward_core::{Clearance, Level};
+use vipward_core::{CheckState, Clearance, Level, Standing};
 
 /// A requirement for continuing with the next node. The names are a stable interface.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
@@ -113,7 +113,7 @@ fn missing_votes(status: &StatusDocument) -> Option<String> {
 
 fn not_ready(status: &StatusDocument) -> Option<String> {
     let StatusDocument { node, standing, .. } = status;
-    if standing != "ready" {
+    if *standing != Standing::Ready {
         let reason = status.standing_reason.as_deref().unwrap_or("see `sudo vipward status`");
         return Some(format!("the state of {node} is {standing}: {reason}"));
     }
@@ -122,8 +122,10 @@ fn not_ready(status: &StatusDocument) -> Option<String> {
     if status.preflight.checked_ms_ago.is_none() {
         return Some(format!("{node} has not finished its first preflight"));
     }
-    let check =
-        status.checks.iter().find(|check| check.state == "unknown" && !check.comparative)?;
+    let check = status
+        .checks
+        .iter()
+        .find(|check| check.state == CheckState::Unknown && !check.comparative)?;
     Some(format!("check {} on {node} has no result yet", check.name))
 }
 
@@ -150,7 +152,7 @@ fn alarm_on_any_node(status: &StatusDocument, name: &str) -> Option<String> {
 }
 
 fn failing_probe(node: &str, group: &GroupDocument) -> Option<String> {
-    let probe = group.probe.as_ref().filter(|probe| probe.state == "failing")?;
+    let probe = group.probe.as_ref().filter(|probe| probe.state == CheckState::Failing)?;
     let reason = probe.reason.as_deref().unwrap_or_default();
     Some(format!("the probe of group {} from {node} fails: {reason}", group.name))
 }

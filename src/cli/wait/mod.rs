@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 use vipward_admin::api::{Client, ClientError, FindingSeverity};
+use vipward_core::RoleName;
 
 use self::conditions::{Condition, Unmet};
 pub(super) use self::loaded::error_log;
@@ -139,7 +140,7 @@ async fn poll(
 async fn new_preflight(daemon: &SocketArgs, time_limit: Duration) -> Option<Unmet> {
     let client = Client::new(&daemon.socket());
     let first_error = async {
-        if client.status().await?.groups.iter().all(|group| group.role != "backup") {
+        if client.status().await?.groups.iter().all(|group| group.role != RoleName::Backup) {
             return Ok::<_, ClientError>(None);
         }
         let mut findings = client.check().await?.findings.into_iter();
