@@ -12,10 +12,10 @@ use crate::world::World;
 impl World {
     /// Checks that no node wrongly reports `OK` for a group whose clients are not being served.
     ///
-    /// EXEMPTION: I10. The availability check looks for only one status error: a node reports `OK` although clients are
-    /// not served. After that node or the master fails, recovers or has its firewall locked, the check pauses for two
+    /// EXEMPTION: I10. After a node or the master fails, recovers or has its firewall locked, this check pauses for two
     /// leases and two heartbeat intervals, plus the simulated delays. If the master has lost a VIP, `OK` counts as an
-    /// error only while the master's cloud API calls succeed. Reason: A node can report only what it can observe.
+    /// error only while the master's cloud API calls succeed. A false `DOWN` or "can take over" counts only if it lasts.
+    /// Reason: A node can report only what it can observe.
     pub(crate) fn check_status(&mut self) {
         let unserved: Vec<usize> =
             (0..self.plan.groups()).filter(|group| self.server(*group).is_none()).collect();
