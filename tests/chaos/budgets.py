@@ -19,6 +19,8 @@ COMPARISON = 2.0
 STOP_TIMEOUT = 5.0
 # An election with its writes to disk, and new connections to the arbiter and the API.
 ELECTION = 0.6
+# README.md: the outage when nginx hangs, with `seamless`.
+BRIDGED_HANG = 0.185
 
 
 def heartbeat(layout: Layout) -> float:

@@ -40,6 +40,11 @@ class Layout:
         return not self.kind.startswith("announced")
 
     @property
+    def has_queue_check(self) -> bool:
+        """For nginx, `init --seamless` writes the accept queue check, which detects a hang before the HTTP check does."""
+        return self.seamless and self.balancer == "nginx"
+
+    @property
     def nodes(self) -> tuple[str, ...]:
         return BALANCERS if self.arbiter else (*BALANCERS, "witness")
 

@@ -18,8 +18,9 @@ FAILURES = ["kill_balancer", "kill_balancer", "freeze_balancer", "cut_power"]
 PLANNED_MOVES = ["switch_over", "restart_daemon", "enter_maintenance"]
 # These have their own stories, because the judge does not model the waiting periods of a comparative check.
 BACKEND_FAILURES = ["lose_backend", "fail_shared_backend"]
-# The share of the other stories that they replace, except `missed_change`.
-BACKEND_SHARE = 0.08
+# The shares of the other stories, except `missed_change`, that are replaced by a single kind of event. Overlapping
+# actions rarely leave an outage or a drain that can be judged.
+BACKEND_SHARE, DRAINING_SHARE, SINGLE_FAILURE_SHARE = 0.08, 0.08, 0.3
 
 
 @dataclass(frozen=True)
@@ -118,6 +119,14 @@ def unfinished_change(draft: Draft) -> None:
     draft.add(1, MASTER, [*PLANNED_MOVES, "kill_balancer"])
 
 
+def single_failure(draft: Draft) -> None:
+    draft.add(0, MASTER, [*FAILURES, "freeze_balancer", "isolate"])
+
+
+def drained_move(draft: Draft) -> None:
+    draft.add(0, MASTER, PLANNED_MOVES)
+
+
 def master_without_backend(draft: Draft) -> None:
     draft.add(0, MASTER, ["lose_backend"])
 
@@ -182,15 +191,24 @@ def with_probed_backend(layout: Layout) -> Layout:
     return replace(layout, site=site, imported=False, second_group=False, probe=True)
 
 
+def with_bridge(layout: Layout) -> Layout:
+    return replace(layout, kind=layout.kind if layout.in_cloud else "secondary-ip", imported=False, seamless=True)
+
+
 def draw(seed: int, selection: str | None = None) -> Plan:
     """`selection` lists the numbers of the steps to keep, such as "0,2"."""
     chance = random.Random(seed)
     draft = Draft(chance, draw_layout(chance))
     (story,) = chance.choices(list(STORIES), list(STORIES.values()))
 
-    # A separate random stream keeps the plans of the other seeds independent of this share.
-    if story is not missed_change and random.Random(f"backend {seed}").random() < BACKEND_SHARE:
+    # A separate random stream keeps the plans of the other seeds independent of these shares.
+    lot = 1.0 if story is missed_change else random.Random(f"backend {seed}").random()
+    if lot < BACKEND_SHARE:
         draft, story = Draft(chance, with_probed_backend(draft.layout)), chance.choice(BACKEND_STORIES)
+    elif lot < BACKEND_SHARE + DRAINING_SHARE:
+        draft, story = Draft(chance, with_bridge(draft.layout)), drained_move
+    elif lot < BACKEND_SHARE + DRAINING_SHARE + SINGLE_FAILURE_SHARE:
+        story = single_failure
     story(draft)
 
     return Plan(

@@ -4,6 +4,7 @@ import itertools
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from harness.waiting import require
 
@@ -43,6 +44,14 @@ def without_consistency(text: str) -> str:
     return substitute(r"^\[consistency\]\n(.+\n)+", "", text)
 
 
+def without_check(key: str, text: str) -> str:
+    return substitute(rf"^\[\[checks\]\]\n(.+\n)*{key} = .*\n(.+\n)*", "", text)
+
+
+def with_short_drain(text: str) -> str:
+    return substitute(r"^seamless = ", 'drain = "1s"\nseamless = ', text)
+
+
 def with_slow_checks(text: str) -> str:
     return substitute(r"^http = ", "fall = 9\nhttp = ", text)
 
@@ -65,9 +74,19 @@ def needs_quarantine(plan: Plan) -> bool:
 
 
 def needs_http_check(plan: Plan) -> bool:
-    """For nginx, `init --seamless` also writes the accept queue check, which detects a hang first."""
-    has_queue_check = plan.layout.seamless and plan.layout.balancer == "nginx"
-    return is_only(plan, "freeze_balancer") and not has_queue_check
+    return is_only(plan, "freeze_balancer") and not plan.layout.has_queue_check
+
+
+def needs_queue_check(plan: Plan) -> bool:
+    return is_only(plan, "freeze_balancer") and plan.layout.has_queue_check
+
+
+def needs_comparative_check(plan: Plan) -> bool:
+    return is_only(plan, "lose_backend")
+
+
+def needs_drain(plan: Plan) -> bool:
+    return plan.layout.seamless and is_only(plan, "enter_maintenance")
 
 
 def needs_lan_heartbeats(plan: Plan) -> bool:
@@ -77,6 +96,9 @@ def needs_lan_heartbeats(plan: Plan) -> bool:
 SABOTAGES = {
     "no-seamless": Sabotage("bridge", needs_bridge, without_seamless),
     "no-consistency": Sabotage("quarantine", needs_quarantine, without_consistency),
+    "no-accept-queue": Sabotage("stall", needs_queue_check, partial(without_check, "accept_queue")),
+    "no-comparative-check": Sabotage("outage", needs_comparative_check, partial(without_check, "comparative")),
+    "short-drain": Sabotage("draining", needs_drain, with_short_drain),
     "slow-checks": Sabotage("outage", needs_http_check, with_slow_checks),
     "slow-heartbeats": Sabotage("outage", needs_lan_heartbeats, with_slow_heartbeats),
     "lossy-bridge": Sabotage("bridge", needs_bridge, dropped=f"{BRIDGED_SEGMENTS} numgen inc mod 3 == 0"),

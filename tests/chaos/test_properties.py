@@ -15,7 +15,8 @@ from .history import History, Period, Report, Snapshot
 from .layout import BALANCERS, Layout
 from .plan import Plan, Step, draw
 from .properties import evaluate
-from .properties.outages import without_handovers
+from .properties.connections import must_drain
+from .properties.outages import depends_on_consistency, without_handovers
 
 END = 40
 TIMES = [tenth / 10 for tenth in range(10 * END)]
@@ -103,6 +104,12 @@ class PropertyTests(unittest.TestCase):
         history.owners["web"].append((15, "lb-b"))
         history.sessions["stream"].append(Session(0, cut=15))
         self.assert_violates(history, "moves", "streams")
+
+    def test_a_hang_may_cost_only_the_readmes_figure(self) -> None:
+        layout = replace(CLOUD, seamless=True)
+        for outage, violated in [(0.35, []), (0.45, ["stall"])]:
+            cause = healthy(layout, ("freeze_balancer", "lb-a", 20, END))
+            self.assert_violates(replace(failover(layout, outage), plan=cause.plan, periods=cause.periods), *violated)
 
     def test_detection_must_not_be_three_times_slower(self) -> None:
         self.assert_violates(failover(LAN, 0.6))
@@ -225,3 +232,15 @@ class PlanTests(unittest.TestCase):
             return any(away.phase < change.phase <= (away.last_phase or 0) for away in plan.steps for change in changes)
 
         self.assertGreaterEqual(sum(misses_change(draw(seed)) for seed in range(1000)), 200)
+
+    def test_enough_seeds_judge_an_outage_or_a_drain(self) -> None:
+        template = healthy(LAN)
+        histories = [replace(template, plan=draw(seed)) for seed in range(2000)]
+
+        def fails_over(history: History) -> bool:
+            first = history.plan.steps[0]
+            has_failed = first.node == "lb-a" and Effect.SERVICE in first.action.effect
+            return has_failed and not depends_on_consistency(history, "web")
+
+        self.assertGreaterEqual(sum(map(fails_over, histories)), len(histories) / 3)
+        self.assertGreaterEqual(sum(map(must_drain, histories)), len(histories) / 20)

@@ -82,4 +82,5 @@ def streams_survive(history: History) -> Iterator[Finding]:
         return
 
     cuts = [session.cut for session in history.sessions["stream"] if session.cut]
-    yield Finding("streams", f"a stream was cut at {history.clock(cuts[0])}" if cuts else "")
+    name = "streams" if is_spared else "draining"
+    yield Finding(name, f"a stream was cut at {history.clock(cuts[0])}" if cuts else "")

@@ -142,6 +142,25 @@ def bridge_refuses_nothing(history: History, situations: Situations) -> Iterator
             yield Finding("bridge")
 
 
+def stall_is_bridged(history: History) -> Iterator[Finding]:
+    """Judges a hang that is the first step, until the next step begins."""
+    layout = history.plan.layout
+    periods = sorted(history.periods, key=lambda period: period.began)
+    if not periods or periods[0].step.action.symptom is not Symptom.HANG or not layout.has_queue_check:
+        return
+    hang, *later = periods
+
+    # A stall shows only once a request is waiting in the queue.
+    allowed = 1 + math.ceil(budgets.BRIDGED_HANG / REQUEST_INTERVAL)
+    until = min((period.began - TIMEOUT for period in later), default=math.inf)
+
+    for (group, port), samples in history.requests.items():
+        if layout.first_owners[group] == hang.step.node and until > hang.applied:
+            failed = sum(hang.applied < sample.sent < until and not sample.is_prompt for sample in samples)
+            violation = f"{failed} requests to {group}:{port} failed during a hang, but at most {allowed} may"
+            yield Finding("stall", violation if failed > allowed else "")
+
+
 def no_harm(history: History) -> Iterator[Finding]:
     if history.plan.affected(Effect.SHARED_OUTAGE):
         return
