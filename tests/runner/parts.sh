@@ -311,8 +311,16 @@ chaos() {
     count tests/chaos/run "$@"
 }
 
-# A bridged failure and a missed release, each on a site that differs from Debian's default, behind a firewall.
-part_chaos() { chaos --require bridge --require quarantine 399 838; }
+# A bridged failure, a missed release, a drain and a hang, each on a site that differs from Debian's default, behind a
+# firewall.
+part_chaos() { chaos --at-once 2 --require={bridge,quarantine,draining,stall} 838 399 2942 81; }
+
+part_short-cases() {
+    suite tests/connections/run survive_a_switchover between_requests
+    prepared package/test || return 0
+    count python3 tests/sync haproxy --first 4
+    count tests/installed/consistency.py "is rewritten while"
+}
 
 part_chaos-fresh() { chaos --count 100; }
 
