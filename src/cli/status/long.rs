@@ -53,7 +53,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     for peer in &status.peers {
         write_peer(text, peer)?;
     }
-    short::write_peer_alarms(text, &status.peers)?;
+    short::write_peer_alarms(text, &status.peers, &[])?;
 
     let unlisted = |_: &&str| status.checks.iter().all(|check| check.state != CheckState::Failing);
     let built_in = status.failing.as_deref().filter(unlisted);

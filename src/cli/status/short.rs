@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anstyle::Style;
 use vipward_admin::api::{
-    AlarmDocument, CheckDocument, Client, FailoverDocument, GroupDocument, PeerDocument,
-    StatusDocument, VerdictDocument,
+    AlarmDocument, CheckDocument, Client, FailoverDocument, GroupDocument, PeerAlarmDocument,
+    PeerDocument, StatusDocument, VerdictDocument,
 };
 use vipward_core::{CheckState, Level, OwnershipName, RoleName, Standing};
 
@@ -84,13 +84,9 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
 
     write_verdicts(page, groups)?;
     write_nodes(page, status, groups)?;
-    super::bridge::write(page, status)?;
-    write_pending(page, status)?;
-    write_warnings(page, status)?;
-    write_probes(page, groups)?;
-    write_reasons(page, &status.checks)?;
-    write_alarms(page, &status.alarms, groups.len() > 1)?;
-    write_peer_alarms(page, &status.peers)?;
+    write_notes(page, status)?;
+    write_alarms(page, status)?;
+    write_peer_alarms(page, &status.peers, &status.alarms)?;
 
     let last = status.last_failover.as_ref();
     // A new master records its failover only after the claim.
@@ -107,6 +103,27 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
         ),
         None => last.map_or(Ok(()), |failover| write_move(page, failover)),
     }
+}
+
+/// Everything between the table and the alarms, as one paragraph.
+fn write_notes(page: &mut String, status: &StatusDocument) -> fmt::Result {
+    let mut notes = String::new();
+    if status.preflight.ok && !status.preflight.unproven.is_empty() {
+        let note = "some permissions are unproven; see `sudo vipward status --long`";
+        writeln!(notes, "{FAINT}preflight: {note}{FAINT:#}")?;
+    }
+    for warning in &status.preflight.warnings {
+        writeln!(notes, "{BAD}preflight warning{BAD:#}: {warning}")?;
+    }
+
+    super::bridge::write(&mut notes, status)?;
+    write_pending(&mut notes, status)?;
+    write_probes(&mut notes, &status.groups)?;
+    write_warnings(&mut notes, status)?;
+    write_reasons(&mut notes, &status.checks)?;
+
+    let lines: Vec<&str> = notes.lines().filter(|line| !line.is_empty()).collect();
+    if lines.is_empty() { Ok(()) } else { writeln!(page, "\n{}", lines.join("\n")) }
 }
 
 /// A role as shown to people. The JSON name of a standby is `backup`, as in VRRP.
@@ -186,15 +203,27 @@ fn write_reasons(page: &mut String, checks: &[CheckDocument]) -> fmt::Result {
 }
 
 /// This node's alarms. Those that the health status already describes are listed without their message.
-fn write_alarms(page: &mut String, alarms: &[AlarmDocument], several: bool) -> fmt::Result {
+fn write_alarms(page: &mut String, status: &StatusDocument) -> fmt::Result {
+    let (alarms, several) = (&status.alarms, status.groups.len() > 1);
     if !alarms.is_empty() {
         writeln!(page)?;
     }
 
     // Many groups may have the same alarm.
     let mut listed = BTreeSet::new();
-    for AlarmDocument { name, message, group, severity, since, explained } in alarms {
-        let state = format!("{FAINT}({severity}, {}){FAINT:#}", age(since));
+    for alarm @ AlarmDocument { name, message, group, severity, since, explained } in alarms {
+        let peers = status
+            .peers
+            .iter()
+            .filter(|peer| peer.alarms.iter().any(|other| is_same(alarm, other)));
+        let peers: Vec<&str> = peers.map(|peer| peer.name.as_str()).collect();
+        let also = if peers.is_empty() {
+            String::new()
+        } else {
+            format!("; also on {}", peers.join(", "))
+        };
+
+        let state = format!("{FAINT}({severity}, {}{also}){FAINT:#}", age(since));
         if !explained {
             let group = group.as_ref().filter(|_| several);
             let group = group.map_or_else(String::new, |group| format!(" of {group}"));
@@ -206,16 +235,25 @@ fn write_alarms(page: &mut String, alarms: &[AlarmDocument], several: bool) -> f
     Ok(())
 }
 
-/// The alarms that the peers report.
-pub(super) fn write_peer_alarms(page: &mut String, peers: &[PeerDocument]) -> fmt::Result {
-    let affected: Vec<_> = peers.iter().filter(|peer| !peer.alarms.is_empty()).collect();
+fn is_same(own: &AlarmDocument, of_peer: &PeerAlarmDocument) -> bool {
+    own.name == of_peer.name && own.severity == of_peer.severity
+}
+
+/// The alarms that the peers report, except those that were shown with this node's `listed` ones.
+pub(super) fn write_peer_alarms(
+    page: &mut String,
+    peers: &[PeerDocument],
+    listed: &[AlarmDocument],
+) -> fmt::Result {
+    let is_new = |alarm: &PeerAlarmDocument| !listed.iter().any(|own| is_same(own, alarm));
+    let affected: Vec<_> = peers.iter().filter(|peer| peer.alarms.iter().any(is_new)).collect();
     if affected.is_empty() {
         return Ok(());
     }
 
     writeln!(page)?;
     for peer in affected {
-        let alarms = peer.alarms.iter().map(|alarm| {
+        let alarms = peer.alarms.iter().filter(|alarm| is_new(alarm)).map(|alarm| {
             format!("{} {FAINT}({}, {}){FAINT:#}", alarm.name, alarm.severity, age(&alarm.since))
         });
         let alarms = alarms.collect::<Vec<_>>().join(", ");
@@ -235,6 +273,8 @@ pub(super) fn write_verdicts(page: &mut String, groups: &[GroupDocument]) -> fmt
     let healthy = verdicts.iter().filter(|(level, _)| *level == Level::Ok).count();
     let shown = if healthy > MAX_LISTED_GROUPS { verdicts.len() - healthy } else { verdicts.len() };
 
+    // One problem often affects several groups.
+    let mut written = BTreeSet::new();
     for (level, verdict) in verdicts.iter().take(shown) {
         let style = if *level == Level::Ok { GOOD } else { BAD };
         let group = &verdict.group;
@@ -245,8 +285,8 @@ pub(super) fn write_verdicts(page: &mut String, groups: &[GroupDocument]) -> fmt
         let label = if *level == Level::Ok { "Warning:" } else { "Cause:" };
         let why = verdict.why.iter().map(|it| (label, it));
         let remedy = verdict.remedy.iter().map(|it| ("Action:", it));
-        for (word, line) in why.chain(remedy).chain(verdict.safe.iter().map(|it| ("Caution:", it)))
-        {
+        let caution = verdict.safe.iter().map(|caution| ("Caution:", caution));
+        for (word, line) in why.chain(remedy).chain(caution).filter(|line| written.insert(*line)) {
             writeln!(page, "  {FAINT}{word:<8}{FAINT:#} {line}")?;
         }
     }
@@ -315,14 +355,6 @@ fn write_nodes(
             write!(line, "  {style}{cell}{style:#}{}", " ".repeat(width - cell.chars().count()))?;
         }
         writeln!(page, "{}", line.trim_end())?;
-    }
-
-    if status.preflight.ok && !status.preflight.unproven.is_empty() {
-        let note = "some permissions are unproven; `sudo vipward status --long` lists them";
-        writeln!(page, "\n{FAINT}preflight: {note}{FAINT:#}")?;
-    }
-    for warning in &status.preflight.warnings {
-        writeln!(page, "\n{BAD}preflight warning{BAD:#}: {warning}")?;
     }
     Ok(())
 }
@@ -573,6 +605,18 @@ mod tests {
             ),
             "{page}"
         );
+    }
+
+    #[test]
+    fn a_problem_of_several_groups_and_nodes_is_described_once() {
+        let groups = ["web", "api"].map(|group| verdict(group, "at-risk", &["lb-b fails"], false));
+        let mut status = status(groups.into());
+        status["peers"][0]["alarms"] = json!([{"name": "clock", "severity": "note", "since": "-"}]);
+
+        let page = short(&status);
+        for text in ["Cause:", "Action:", "clock", "(note, ?; also on lb-b)"] {
+            assert_eq!(page.matches(text).count(), 1, "{text}: {page}");
+        }
     }
 
     #[test]

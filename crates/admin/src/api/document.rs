@@ -174,7 +174,7 @@ pub struct SuccessorDocument {
 pub struct RebootWarningDocument {
     /// The node's name.
     pub node: String,
-    /// Why a reboot would quarantine the node, and the command that shows its configuration differences.
+    /// Why a reboot would quarantine the node.
     pub message: String,
 }
 

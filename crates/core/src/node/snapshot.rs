@@ -17,7 +17,7 @@ use crate::protocol::status::{
     AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Preemption, Status,
 };
 use crate::protocol::types::{Holder, NodeId, Standing, Timestamp};
-use crate::protocol::verdict::{Level, Verdict};
+use crate::protocol::verdict::{Finding, Level, Verdict};
 
 /// How long after an election the cloud API may still show the former master as the owner.
 const HANDOVER_READ_PERIOD: Duration = Duration::from_secs(15);
@@ -104,7 +104,12 @@ impl Node {
     fn is_explained(&self, name: AlarmName, verdicts: &[Verdict]) -> bool {
         // A witness does not know what keeps the load balancers from bootstrapping a new cluster.
         let knows_blocker = self.shared.members.agreed || !self.shared.is_witness();
+        let is_drift_of_successor = verdicts.iter().any(|verdict| {
+            matches!(verdict.finding, Finding::Ok { next, .. } if name == AlarmName::ConfigDrift(next))
+        });
+
         matches!(name, AlarmName::NotServing(_) | AlarmName::NoStandby(..))
+            || is_drift_of_successor
             || knows_blocker && matches!(name, AlarmName::NoCandidate(_))
             || name == AlarmName::RedundancyLost
                 && self.shared.arbiter_problem_message().is_none()

@@ -344,9 +344,17 @@ impl Node {
             });
         let found = comparison.and_then(|it| it.found.as_ref()).filter(|it| it.total > 0);
         let details = found.map(|it| format!(", in {}", entries(it))).unwrap_or_default();
+
+        // The report of a drift already has the action.
+        let has_drift =
+            [node, master].into_iter().any(|node| shared.is_consistent(node) == Some(false));
+        let action = match has_drift {
+            true => String::new(),
+            false => format!("; run `sudo vipward diff {master_name}` on {name}"),
+        };
         Some(format!(
             "{name} would be quarantined at its next reboot: its configuration differs from that of {master_name}, \
-             {role}{details}; run `sudo vipward diff {master_name}` on {name}"
+             {role}{details}{action}"
         ))
     }
 }
