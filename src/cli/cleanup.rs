@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use tokio::net::UnixStream;
 use vipward_config::{self as config, Config};
 use vipward_host::cleanup::{self, CleanupError, Report};
+use vipward_sys::quoting::shell_word;
 
 use super::{DEFAULT_CONFIG, DEFAULT_SOCKET, Exit, print};
 
@@ -107,7 +108,7 @@ fn print_report(report: &Report, json: bool) -> Exit {
 
 fn outage_warning(addresses: &[(IpAddr, String)]) -> String {
     let restore = |(ip, interface): &(IpAddr, String)| {
-        let interface = print::shell_word(interface);
+        let interface = shell_word(interface);
         match ip {
             IpAddr::V4(_) => format!("\n  sudo ip address add {ip}/32 dev {interface}"),
             IpAddr::V6(_) => format!("\n  sudo ip address add {ip}/128 dev {interface} nodad"),

@@ -2,12 +2,10 @@
 
 mod check;
 mod cleanup;
-mod config_test;
 mod diff;
 mod drill;
 mod events;
 mod explain;
-mod fit;
 mod help;
 mod import;
 mod init;
@@ -18,7 +16,6 @@ mod prerequisites;
 mod print;
 mod reload;
 mod selectors;
-mod service_unit;
 mod signals;
 mod status;
 mod style;
@@ -44,6 +41,7 @@ use vipward_transport as transport;
 
 use self::operator::OperatorArgs;
 use self::selectors::{GroupSelector, NodeSelector};
+use crate::blocking::block_on;
 use crate::daemon::{self, ProtocolVersion, RunError, RunOptions};
 use crate::demo::{DemoArgs, DemoServiceArgs};
 use crate::{DEFAULT_CONFIG, demo};
@@ -582,18 +580,6 @@ fn keygen() -> Exit {
             Exit::Failed
         }
     }
-}
-
-/// Runs `task` to completion on a new Tokio runtime.
-fn block_on<T>(task: impl Future<Output = T>) -> anyhow::Result<T> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(|error| anyhow::anyhow!("cannot start a thread: {error}"))?;
-    let done = runtime.block_on(task);
-    runtime.shutdown_background();
-    Ok(done)
 }
 
 /// Maps success (`true`), failure (`false`) or an error to an exit code. Prints the error.

@@ -44,19 +44,3 @@ pub(super) fn failure(as_json: bool, message: impl Display, exit: Exit) -> Exit 
 pub(super) fn err(line: impl Display) {
     let _ = writeln!(io::stderr(), "{line}");
 }
-
-/// Names the first few paths for a message, and counts the others. Returns `None` without any path.
-pub(super) fn file_list(mut paths: impl Iterator<Item = impl Display>) -> Option<String> {
-    const MAX_NAMED: usize = 4;
-    let named: Vec<String> = paths.by_ref().take(MAX_NAMED).map(|it| it.to_string()).collect();
-
-    match paths.count() {
-        0 => (!named.is_empty()).then(|| named.join(", ")),
-        more => Some(format!("{} and {more} more", named.join(", "))),
-    }
-}
-
-/// Quotes text for a command that the user will paste into a shell.
-pub(super) fn shell_word(text: &str) -> String {
-    shlex::try_quote(text).map_or_else(|_| text.to_owned(), |word| word.into_owned())
-}

@@ -12,6 +12,7 @@ use vipward_cloud as cloud;
 use vipward_core::{AlarmName, BootId, NodeId};
 use vipward_host::hooks::{self, HookOutcome, HookResult};
 use vipward_host::lvs;
+use vipward_sys::quoting::shell_line;
 use vipward_transport::{self as transport, Keys, Rejection, Stats};
 
 use super::identity::NodeIdentity;
@@ -161,16 +162,10 @@ fn hook_record(
     };
 
     record
-        .with("command", shown(command))
+        .with("command", shell_line(command))
         .with("outcome", outcome.as_str())
         .with("status", status)
         .with("reason", failure(outcome))
         .with("ms", u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
         .with("output", Some(output).filter(|output| !output.is_empty()))
-}
-
-/// A command as it could be typed.
-fn shown(command: &[String]) -> String {
-    let words = command.iter().map(String::as_str);
-    shlex::try_join(words).unwrap_or_else(|_| command.join(" "))
 }

@@ -14,6 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_sim_cloud::Profile;
+use vipward_sys::quoting::shell_word;
 
 use super::external::ExternalCloud;
 use super::host::Host;
@@ -158,7 +159,7 @@ async fn wait_until_served(hosts: &mut [Host], plan: AddressPlan) -> anyhow::Res
 /// Returns the URLs and a sequence of commands. The switchover makes the current standby the master that is then killed.
 fn instructions(directory: &Path, plan: AddressPlan, master: usize) -> anyhow::Result<String> {
     let directory = directory.to_str().context("TMPDIR is not valid UTF-8")?;
-    let directory = shlex::try_quote(directory)?;
+    let directory = shell_word(directory);
     let (first, second) = if master == 0 { ("lb-a", "lb-b") } else { ("lb-b", "lb-a") };
     let (page, vip) = (plan.admin(master), plan.vip());
 

@@ -7,10 +7,7 @@ use vipward_core::NodeId;
 use vipward_discovery::Balancer;
 use vipward_manifest::{Patterns, printable, toml_string};
 
-use super::{Ports, destinations, port_ranges};
-
-/// How many files one message names.
-const MAX_NAMED_FILES: usize = 5;
+use super::{Ports, destinations, file_list, port_ranges};
 
 #[derive(Debug)]
 pub(crate) struct Gap {
@@ -147,10 +144,5 @@ fn bridge(group: &Group, Ports { mut tcp, udp, .. }: Ports, name: &str) -> Vec<G
 
 /// Returns `None` for an empty list.
 fn list(paths: &[&PathBuf]) -> Option<String> {
-    let names: Vec<_> = paths.iter().take(MAX_NAMED_FILES).map(|it| it.to_string_lossy()).collect();
-    match paths.len() - names.len() {
-        _ if names.is_empty() => None,
-        0 => Some(names.join(", ")),
-        more => Some(format!("{} and {more} more", names.join(", "))),
-    }
+    file_list(paths.iter().map(|path| path.display()))
 }

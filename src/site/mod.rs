@@ -1,14 +1,20 @@
 //! Relates `vipward.toml` to the load balancer that is really running. `init`, `import`, `check` and the daemon share
-//! this view, so that they report the same gaps.
+//! this view, so that they report the same gaps. `fit` derives settings from the load balancer, and `sync` repairs its files.
 
 pub(crate) mod certificates;
+pub(crate) mod config_test;
 mod conflicts;
+pub(crate) mod fit;
 mod gaps;
 pub(crate) mod probe;
+pub(crate) mod service_unit;
+pub(crate) mod sync;
+mod text;
 mod traffic;
 
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
 pub(crate) use gaps::{GapKind, gaps};
+pub(crate) use text::{error_log, file_list};
 pub(crate) use traffic::{Ports, client_address, destinations, local_addresses, port_ranges};
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::NodeId;

@@ -140,7 +140,7 @@ fn words(line: &str) -> Vec<Word> {
 /// Joins an argument list into the equivalent shell command line.
 fn together(argv: &[String]) -> String {
     let quoted = |word: &String| match Word::of(word).bare.is_empty() {
-        true => shlex::try_quote(word).map_or_else(|_| word.clone(), Into::into),
+        true => vipward_sys::quoting::shell_word(word),
         false => word.clone(),
     };
     argv.iter().map(quoted).collect::<Vec<_>>().join(" ")

@@ -9,6 +9,7 @@ pub mod keyed_lock;
 pub mod machine_boot;
 pub mod netlink;
 pub mod process;
+pub mod quoting;
 pub mod repeats;
 pub mod sock_diag;
 pub mod socket;

@@ -6,11 +6,11 @@ use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings, scan_once};
 use vipward_manifest::{Accounts, EntryName};
 
 use super::super::print::err;
-use super::super::service_unit::{
-    SERVICE_USER, ServiceUnit, is_digest_only, read_access_command, unreadable_advice,
-};
 use super::Findings;
 use crate::daemon::NodeIdentity;
+use crate::site::service_unit::{
+    SERVICE_USER, ServiceUnit, is_digest_only, read_access_command, unreadable_advice,
+};
 
 /// The file with which the systemd unit starts the daemon.
 const SERVICE_CONFIG: &str = "/etc/vipward/vipward.toml";

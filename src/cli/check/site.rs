@@ -10,10 +10,9 @@ use vipward_host::consistency::Settings;
 use vipward_manifest::{EntryName, ExternalInputs, Patterns, Scanner};
 
 use super::{Findings, patterns};
-use crate::cli::fit;
 use crate::cli::print::err;
 use crate::site::probe::Failure;
-use crate::site::{self, GapKind};
+use crate::site::{self, GapKind, fit};
 
 const PACKAGE_FILES: [&str; 2] = ["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
 

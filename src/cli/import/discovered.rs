@@ -9,8 +9,8 @@ use vipward_host::checks::{CheckOutcome, run_once};
 use vipward_import::DiscoveredSettings;
 use vipward_manifest::{printable, toml_string};
 
-use crate::cli::fit::{self, CheckTable, Subject};
 use crate::cli::{block_on, print};
+use crate::site::fit::{self, CheckTable, Subject};
 use crate::site::{self, Ports};
 
 /// Returns the settings to add to the imported `text`, and prints a summary of them on stderr.

@@ -8,7 +8,7 @@ use vipward_sys::http::HttpTarget;
 use super::groups::Group;
 use super::plan::{Node, Plan};
 use super::values::{Arbiter, Vip};
-use crate::cli::fit::{CheckTable, Probe};
+use crate::site::fit::{CheckTable, Probe};
 
 /// Returns the file's text, which the caller must validate.
 pub(super) fn render(plan: &Plan) -> String {

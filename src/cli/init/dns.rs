@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 
 use vipward_config::{Address, Config, Group};
+use vipward_sys::quoting::shell_word;
 
 use super::groups;
-use crate::cli::print::shell_word;
 
 /// The placeholder for the unknown address of an Elastic IP.
 const PUBLIC_IP: &str = "PUBLIC_IP";

@@ -9,9 +9,9 @@ use vipward_discovery::{Discovery, Proxy};
 
 use super::install::Target;
 use super::values::Balancer;
-use crate::cli::{block_on, fit};
+use crate::cli::block_on;
 use crate::daemon::NodeIdentity;
-use crate::site::Ports;
+use crate::site::{Ports, fit};
 
 /// The facts that determine the dialogue's defaults and the warnings. Empty if the machine is not a node.
 #[derive(Debug, Default)]

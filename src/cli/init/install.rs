@@ -10,9 +10,9 @@ use super::files::{self, NewFile};
 use super::token::Token;
 use super::{Failure, instance_ids, site, system};
 use crate::cli::prerequisites::POLICY_FILE;
-use crate::cli::service_unit::SERVICE_USER;
 use crate::cli::{block_on, print};
 use crate::daemon::{self, NodeIdentity};
+use crate::site::service_unit::SERVICE_USER;
 
 pub(super) const CONFIG_FILE: &str = "vipward.toml";
 pub(super) const KEY_FILE: &str = "cluster.key";

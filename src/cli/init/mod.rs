@@ -39,7 +39,8 @@ use self::plan::Plan;
 use self::service::Service;
 use self::token::Token;
 use super::prerequisites::{POLICY_FILE, Prerequisites, policy};
-use super::{Exit, block_on, fit, print};
+use super::{Exit, block_on, print};
+use crate::site::fit;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct InitArgs {

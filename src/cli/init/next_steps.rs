@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use vipward_sys::quoting::shell_word;
+
 use super::plan::Plan;
 use super::system;
 use super::values::Balancer;
 use crate::cli::prerequisites::Prerequisites;
-use crate::cli::print::shell_word;
 
 /// The preparations outside vipward.
 pub(super) fn preparations(

@@ -13,7 +13,7 @@ use super::groups::Group;
 use super::plan::Plan;
 use super::values::Vip;
 use crate::cli::block_on;
-use crate::cli::fit::{self, CheckTable, Probe, Subject};
+use crate::site::fit::{self, CheckTable, Probe, Subject};
 use crate::site::{self, Ports};
 
 /// The default and the capacity of a group's `ports`.

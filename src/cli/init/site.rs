@@ -7,10 +7,10 @@ use vipward_host::consistency::Settings;
 
 use super::files::NewFile;
 use super::{Failure, pull_drop_in};
-use crate::cli::service_unit::{ServiceUnit, is_digest_only, unreadable_advice};
-use crate::cli::{block_on, fit};
+use crate::cli::block_on;
 use crate::daemon::NodeIdentity;
-use crate::site;
+use crate::site::service_unit::{ServiceUnit, is_digest_only, unreadable_advice};
+use crate::site::{self, fit};
 
 const ORDERING_PATH: &str = "/etc/systemd/system/vipward.service.d/load-balancer.conf";
 /// The units that the shipped unit lists in `After=`.

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use vipward_config::{Address, ArbiterStore, Destination, Node};
+use vipward_sys::quoting::shell_word;
 
 use super::policy::CLUSTER_TAG;
 use super::{Prerequisites, is_on_interface};
-use crate::cli::print::shell_word;
 
 /// The placeholders for unknown IDs.
 const INSTANCE: &str = "INSTANCE_ID";

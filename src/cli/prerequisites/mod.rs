@@ -13,9 +13,9 @@ use vipward_aws::ec2::PrimaryInterface;
 use vipward_config::{self as config, Address, Config, Group, Node};
 use vipward_core::NodeId;
 use vipward_discovery::Discovery;
+use vipward_sys::quoting::shell_word;
 
-use super::print::shell_word;
-use super::{Exit, fit, print, report_run_error};
+use super::{Exit, print, report_run_error};
 use crate::site::{self, Ports};
 
 pub(super) const POLICY_FILE: &str = "iam-policy.json";
@@ -132,7 +132,7 @@ pub(super) fn print_policy(path: &Path) -> Exit {
 
 /// The ports of the running load balancer, if this machine is one of the nodes.
 fn discovered_ports(config: &Config) -> Option<Ports> {
-    let me = fit::local_node(config)?;
+    let me = site::fit::local_node(config)?;
     let found = Discovery::run();
     let balancer = site::monitored(config, me, &found)?;
 

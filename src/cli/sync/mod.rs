@@ -1,45 +1,16 @@
-//! `vipward sync`: makes this node's configuration match a peer's.
-//!
-//! ```text
-//!  proposal ──> report (diff, consent) ──> apply: swap, test, reload, commit or roll back
-//!    ├─ settings, toml_patch: the new vipward.toml        └─ records: lock, rollback record, recovery guard
-//!    ├─ files: the compared files that can be copied
-//!    └─ balancer: the test and reload commands
-//! ```
-//!
-//! The command runs as root, and everything about the peer comes from the unprivileged daemon. Patterns and commands
-//! therefore come only from this node's own `vipward.toml` and its running load balancer. See docs/security.md.
-//!
-//! These rules hold even if the daemon is compromised:
-//!
-//! - `sync` creates no setuid or setgid file, and no link to a path outside the patterns.
-//! - A discovered program runs as the user of its process. `consistency.commands` run only in the daemon.
-//! - The sync that installs changed patterns and commands does not use them. A peer cannot set node-local keys.
-//! - Each file is fetched once. The diff is computed from the bytes that will be written, and escapes control
-//!   characters. A local edit after the diff cancels the sync.
-//! - The staging directories and rollback records belong to root, and `--recover` acts only on those records. Nothing
-//!   is read from the daemon's state directory.
+//! The command line of `vipward sync`, whose logic is in `site::sync`.
 
-mod apply;
-mod balancer;
-mod files;
-mod proposal;
-mod records;
 mod report;
-mod settings;
-mod toml_patch;
-mod trust;
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 use vipward_admin::api::Client;
 
-use self::proposal::Proposal;
-use self::records::Records;
-use self::report::{Outcome, Report};
-use self::settings::LocalFile;
-use super::{DEFAULT_CONFIG, Exit, SocketArgs};
+use super::{DEFAULT_CONFIG, Exit, SocketArgs, print};
+use crate::site::sync::{
+    LocalFile, Outcome, Proposal, Records, RecoveryGuard, Report, apply, recover,
+};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SyncArgs {
@@ -71,7 +42,7 @@ pub(super) struct SyncArgs {
 pub(super) async fn sync(args: &SyncArgs) -> Exit {
     let mut report = Report::default();
     let result = match args.recover {
-        true => apply::recover(&args.config, &args.daemon).await,
+        true => recover(&args.config, &args.daemon.socket(), warn).await,
         false => run(args, &mut report).await,
     };
 
@@ -99,8 +70,8 @@ async fn run(args: &SyncArgs, report: &mut Report) -> Result<(Outcome, String)> 
         }
         report.require_consent(args)?;
 
-        let _guard = records::RecoveryGuard::start(&args.config, &socket)?;
-        report.backup = apply::apply(&client, &proposal, &records).await?;
+        let _guard = RecoveryGuard::start(&args.config, &socket)?;
+        report.backup = apply(&client, &proposal, &records, warn).await?;
         report.applied = true;
         if !args.json {
             report.show_backup();
@@ -109,4 +80,8 @@ async fn run(args: &SyncArgs, report: &mut Report) -> Result<(Outcome, String)> 
 
     report.remaining = proposal.remaining_differences(&client).await?;
     Ok(report.conclusion())
+}
+
+fn warn(message: &str) {
+    print::err(format_args!("warning: {message}"));
 }

@@ -1,54 +1,18 @@
 //! What a sync shows and asks. Text from the daemon is escaped before it reaches a terminal.
 
 use std::io::{self, IsTerminal as _, Write as _};
-use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use serde::Serialize;
 use serde_json::Value;
 use vipward_admin::api::ClientError;
 use vipward_config::ConfigErrors;
-use vipward_manifest::pull::PullError;
-use vipward_manifest::{DiffDocument, EntryDiff, printable};
+use vipward_manifest::{DiffDocument, printable};
 
 use super::SyncArgs;
-use super::settings::CommandChange;
 use crate::cli::operator::is_no_daemon;
 use crate::cli::style::STRONG;
 use crate::cli::{Exit, print};
-
-/// How a sync ended. The names are a stable interface.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Outcome {
-    /// The nodes already matched.
-    Unchanged,
-    DryRun,
-    /// The nodes match now.
-    Synced,
-    /// Differences remain that the sync could not copy.
-    Incomplete,
-    #[default]
-    Failed,
-}
-
-/// The output of `vipward sync --json`. docs/sync.md describes the fields.
-#[derive(Default, Serialize)]
-pub(super) struct Report {
-    ok: bool,
-    outcome: Outcome,
-    message: String,
-    pub(super) applied: bool,
-    pub(super) backup: Option<PathBuf>,
-    pub(super) node: String,
-    pub(super) from: String,
-    pub(super) changes: Vec<EntryDiff>,
-    pub(super) command_changes: Vec<CommandChange>,
-    pub(super) commands: Vec<String>,
-    pub(super) not_copied: Vec<String>,
-    pub(super) warnings: Vec<String>,
-    pub(super) remaining: Vec<String>,
-}
+use crate::site::sync::{CommandChange, Outcome, Report, describe};
 
 impl Report {
     /// Prints the proposed changes.
@@ -105,29 +69,6 @@ impl Report {
         Ok(())
     }
 
-    /// The outcome of a sync that has not failed.
-    pub(super) fn conclusion(&self) -> (Outcome, String) {
-        let Self { node, from, .. } = self;
-
-        match (self.remaining.is_empty(), self.applied) {
-            (true, false) => (Outcome::Unchanged, format!("{node} already matches {from}")),
-            (true, true) => (
-                Outcome::Synced,
-                format!(
-                    "{node} now matches {from}; `sudo vipward wait` returns when {node} is ready"
-                ),
-            ),
-            (false, applied) => {
-                let state = if applied {
-                    "the changes were applied, but"
-                } else {
-                    "nothing was changed, and"
-                };
-                (Outcome::Incomplete, format!("{state} {node} still differs from {from}"))
-            }
-        }
-    }
-
     /// Prints the result, and returns the exit code.
     pub(super) fn finish(mut self, result: Result<(Outcome, String)>, as_json: bool) -> Exit {
         let exit = match &result {
@@ -156,11 +97,6 @@ impl Report {
         }
         exit
     }
-}
-
-/// Describes an error with its causes. The text of a [`PullError`] already includes them.
-pub(super) fn describe(error: &anyhow::Error) -> String {
-    if error.is::<PullError>() { error.to_string() } else { format!("{error:#}") }
 }
 
 fn section(title: &str, lines: &[String]) -> String {

@@ -15,8 +15,8 @@ use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::{last_load, printable};
 
 use super::conditions::{self, Condition, Unmet};
-use crate::cli::config_test::ConfigTest;
-use crate::cli::print::file_list;
+use crate::site::config_test::ConfigTest;
+use crate::site::{error_log, file_list};
 
 pub(super) async fn unmet(client: &Client, time_limit: Duration) -> Option<Unmet> {
     let message = match timeout(time_limit, problem(client)).await {
@@ -96,12 +96,4 @@ fn may_need_reload<'a>(balancer: Option<&Balancer>, files: &'a [String]) -> Vec<
     };
 
     files.iter().filter(|path| is_pending(Path::new(path))).collect()
-}
-
-/// Names the place where a load balancer reports why it has rejected a reload.
-pub(in crate::cli) fn error_log(balancer: Option<&Balancer>) -> String {
-    let file = balancer.and_then(|it| it.error_log.as_ref()).map(|path| path.display().to_string());
-    let journal = || Some(format!("`sudo journalctl -u {}`", balancer?.unit()?));
-
-    file.or_else(journal).unwrap_or_else(|| "the load balancer's error log".to_owned())
 }

@@ -13,7 +13,6 @@ use vipward_admin::api::{Client, ClientError, FindingSeverity};
 use vipward_core::RoleName;
 
 use self::conditions::{Condition, Unmet};
-pub(super) use self::loaded::error_log;
 use super::operator::report_client_error;
 use super::{Exit, SocketArgs, print};
 

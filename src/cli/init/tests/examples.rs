@@ -3,7 +3,7 @@
 use vipward_core::CheckEffect;
 
 use super::*;
-use crate::cli::fit::CheckTable;
+use crate::site::fit::CheckTable;
 
 fn example(name: &str) -> Config {
     vipward_config::parse(&fs::read_to_string(format!("config/{name}")).unwrap(), name).unwrap()

@@ -8,21 +8,21 @@ use vipward_manifest::{Recommendation, printable};
 use super::{CheckTable, Probe, Subject};
 use crate::site::port_ranges;
 
-pub(in crate::cli) fn headline(Balancer { name, pid, files, .. }: &Balancer) -> String {
+pub(crate) fn headline(Balancer { name, pid, files, .. }: &Balancer) -> String {
     let main =
         files.main.as_ref().map_or("an unknown configuration".into(), |it| it.to_string_lossy());
     printable(&format!("{name} (process {pid}) with {main}"))
 }
 
 /// A warning if parts of the load balancer are unknown.
-pub(in crate::cli) fn incomplete(Balancer { name, unknown, .. }: &Balancer) -> Option<String> {
+pub(crate) fn incomplete(Balancer { name, unknown, .. }: &Balancer) -> Option<String> {
     let reasons = unknown.join("; ");
     (!reasons.is_empty())
         .then(|| printable(&format!("{name} may have further files and listeners: {reasons}")))
 }
 
 /// Why no suitable load balancer was discovered.
-pub(in crate::cli) fn why_unknown(found: &Discovery) -> String {
+pub(crate) fn why_unknown(found: &Discovery) -> String {
     match found.unknown.is_empty() {
         true => "no matching nginx or HAProxy is running".to_owned(),
         false => found.unknown.join("; "),
@@ -31,7 +31,7 @@ pub(in crate::cli) fn why_unknown(found: &Discovery) -> String {
 
 impl Subject<'_> {
     /// Returns `None` unless the load balancer was discovered.
-    pub(in crate::cli) fn summary(
+    pub(crate) fn summary(
         &self,
         checks: &[CheckTable],
         probes: &[Probe],

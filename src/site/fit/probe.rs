@@ -24,18 +24,18 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The `probe` keys of a group.
 #[derive(Clone, Debug)]
-pub(in crate::cli) struct Probe {
+pub(crate) struct Probe {
     pub(super) request: Request,
     pub(super) timeout: Duration,
     outcome: Outcome,
-    pub(in crate::cli) port: u16,
+    pub(crate) port: u16,
     /// The listener that receives the request, if it is known.
     pub(super) listener: Option<Listener>,
 }
 
 impl Probe {
     /// The probe of `target`, without a test.
-    pub(in crate::cli) fn assumed(target: &HttpTarget) -> Self {
+    pub(crate) fn assumed(target: &HttpTarget) -> Self {
         // A certificate rarely names an IP address.
         let insecure = target.is_https() && target.server_name().parse::<IpAddr>().is_ok();
         let status = Vec::from_iter((target.path() == "/").then_some(ROOT_STATUSES));
@@ -53,7 +53,7 @@ impl Probe {
         Self { request, timeout, outcome, port, listener: Some(listener.clone()) }
     }
 
-    pub(in crate::cli) fn is_assumed(&self) -> bool {
+    pub(crate) fn is_assumed(&self) -> bool {
         self.outcome == Outcome::Assumed
     }
 
@@ -96,7 +96,7 @@ impl Probe {
         format!("{}, which {scope}", self.request.describe())
     }
 
-    pub(in crate::cli) fn to_toml(&self) -> String {
+    pub(crate) fn to_toml(&self) -> String {
         let mut keys = vec![format!("probe.http = {}", self.request.to_toml())];
         if self.is_rate_limited() {
             keys.push("probe.interval = \"5s\"".to_owned());
@@ -158,7 +158,7 @@ impl Outcome {
 impl Subject<'_> {
     /// The probe of `target`. If that is only `/` at an IP address, a different listener may replace its port and scheme.
     /// Returns `None`, with a warning, if the probe could never pass.
-    pub(in crate::cli) fn probe(&mut self, target: &HttpTarget) -> Option<Probe> {
+    pub(crate) fn probe(&mut self, target: &HttpTarget) -> Option<Probe> {
         let (wanted, port) = (Probe::assumed(target), target.port());
         let bare_ip = target.server_name().parse::<IpAddr>().ok().filter(|_| target.path() == "/");
 

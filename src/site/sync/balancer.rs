@@ -12,11 +12,12 @@ use vipward_config::CheckKind;
 use vipward_discovery::{Balancer as Instance, Discovery, Proxy};
 use vipward_host::consistency::run_repair_command;
 use vipward_manifest::{ExternalInputs, Patterns, RawScanSettings, Scanner, Settings, Variables};
+use vipward_sys::quoting::shell_line;
 
 use super::apply::INTERRUPTED;
 use super::settings::LocalFile;
-use crate::cli::config_test::{COMMAND_TIMEOUT, ConfigTest, shell_line};
-use crate::cli::wait::error_log;
+use crate::site::config_test::{COMMAND_TIMEOUT, ConfigTest};
+use crate::site::error_log;
 
 /// The time for new workers to appear after a reload command, in addition to twice the duration of the test.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);

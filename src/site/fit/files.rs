@@ -10,7 +10,7 @@ use vipward_manifest::{Recommendation, exclusion, literal_pattern, printable};
 
 use super::Subject;
 use super::node_lines::NodeLines;
-use crate::cli::service_unit::{ServiceUnit, read_access_command};
+use crate::site::service_unit::{ServiceUnit, read_access_command};
 
 /// The capacity of `consistency.files`, of which `lvs.file` may need one.
 const MAX_PATTERNS: usize = 63;
@@ -24,7 +24,7 @@ const SANDBOXED: [(&str, &str); 4] = [
 
 impl Subject<'_> {
     /// The files to compare in the cluster `config`, whose own `[consistency]` is ignored.
-    pub(in crate::cli) fn files(&mut self, config: &Config, me: NodeId) -> Recommendation {
+    pub(crate) fn files(&mut self, config: &Config, me: NodeId) -> Recommendation {
         let discovered =
             self.balancer.and_then(|it| Some((it, it.files.recommendation(it.proxy)?)));
         let mut files = match discovered {
@@ -115,7 +115,7 @@ fn node_specific_lines(balancer: &Balancer, config: &Config, me: NodeId) -> Vec<
 }
 
 /// How to let the service read the `unreadable` configuration files, if there are any.
-pub(in crate::cli) fn access_warning(unreadable: &[(PathBuf, String)]) -> Option<String> {
+pub(crate) fn access_warning(unreadable: &[(PathBuf, String)]) -> Option<String> {
     let ((first, _), rest) = unreadable.split_first()?;
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
 

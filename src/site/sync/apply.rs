@@ -12,15 +12,15 @@ use vipward_manifest::pull::{self, CommitOutcome, Recovered, RolledBack, Swapped
 use super::proposal::Proposal;
 use super::records::{Records, Reloads};
 use super::report::Outcome;
-use crate::cli::{SocketArgs, print};
 
 pub(super) const INTERRUPTED: &str = "the sync was interrupted";
 
 /// Returns the backup directory, if a file was replaced or removed.
-pub(super) async fn apply(
+pub(crate) async fn apply(
     client: &Client,
     proposal: &Proposal,
     records: &Records,
+    warn: fn(&str),
 ) -> Result<Option<PathBuf>> {
     let interrupted = catch_signals()?;
     let mut reloads = Reloads {
@@ -31,14 +31,18 @@ pub(super) async fn apply(
     records.save(&reloads)?;
 
     let mut transaction = Transaction { client, records, reloads: &mut reloads };
-    let result = transaction.run(proposal, &interrupted).await;
+    let result = transaction.run(proposal, &interrupted, warn).await;
 
-    resume_daemon(client, result.is_ok().then(|| proposal.from.clone())).await;
+    resume_daemon(client, result.is_ok().then(|| proposal.from.clone()), warn).await;
     result
 }
 
 /// Rolls back a sync whose process has died, or completes it if it was committed.
-pub(super) async fn recover(config: &Path, daemon: &SocketArgs) -> Result<(Outcome, String)> {
+pub(crate) async fn recover(
+    config: &Path,
+    socket: &Path,
+    warn: fn(&str),
+) -> Result<(Outcome, String)> {
     let records = Records::of(config)?;
     let _lock = records.is_unfinished()?.then(|| records.lock()).transpose()?;
     if !records.is_unfinished()? {
@@ -46,7 +50,7 @@ pub(super) async fn recover(config: &Path, daemon: &SocketArgs) -> Result<(Outco
     }
 
     let _ignored = catch_signals()?;
-    let client = Client::new(&daemon.socket());
+    let client = Client::new(socket);
     let mut reloads = records.load()?;
 
     let message = match pull::recover(&records.directory)? {
@@ -71,7 +75,7 @@ pub(super) async fn recover(config: &Path, daemon: &SocketArgs) -> Result<(Outco
         }
     };
 
-    resume_daemon(&client, None).await;
+    resume_daemon(&client, None, warn).await;
     Ok((Outcome::Unchanged, message))
 }
 
@@ -86,6 +90,7 @@ impl Transaction<'_> {
         &mut self,
         proposal: &Proposal,
         interrupted: &CancellationToken,
+        warn: fn(&str),
     ) -> Result<Option<PathBuf>> {
         let mut swapped = match self.swap(proposal).await {
             Ok(swapped) => swapped,
@@ -103,9 +108,7 @@ impl Transaction<'_> {
             Err(error) => return self.fail(error.into(), RolledBack::default()).await,
         };
         if let Err(error) = cleanup {
-            print::err(format_args!(
-                "warning: {error}; finish the cleanup with `sudo vipward sync --recover`"
-            ));
+            warn(&format!("{error}; finish the cleanup with `sudo vipward sync --recover`"));
         }
         Ok(backup)
     }
@@ -194,11 +197,11 @@ async fn reload_daemon(client: &Client) -> Result<()> {
     Ok(())
 }
 
-async fn resume_daemon(client: &Client, applied_from: Option<String>) {
+async fn resume_daemon(client: &Client, applied_from: Option<String>, warn: fn(&str)) {
     match client.sync(&SyncRequest::End { applied_from }).await {
         // The suspension ends with the daemon.
         Ok(_) | Err(ClientError::NoDaemon { .. }) => {}
-        Err(_) => print::err("warning: the daemon may ignore file changes for up to 10 minutes"),
+        Err(_) => warn("the daemon may ignore file changes for up to 10 minutes"),
     }
 }
 

@@ -17,25 +17,25 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-pub(super) use checks::CheckTable;
-pub(super) use comparative::omitted_check_warning;
-pub(super) use files::access_warning;
-pub(super) use probe::Probe;
-pub(super) use summary::{headline, incomplete, why_unknown};
+pub(crate) use checks::CheckTable;
+pub(crate) use comparative::omitted_check_warning;
+pub(crate) use files::access_warning;
+pub(crate) use probe::Probe;
+pub(crate) use summary::{headline, incomplete, why_unknown};
 use vipward_config::Config;
 use vipward_core::{NodeId, Timestamp};
 use vipward_discovery::{Balancer, Discovery, Frontend, Listener, Protocol, Proxy, Purpose};
 use vipward_manifest::printable;
 use vipward_sys::clock;
 
-use super::block_on;
+use crate::blocking::block_on;
 use crate::site::{Ports, local_addresses};
 
 /// After this time, no further variants of a failing request are tried.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 /// The load balancer for which settings are chosen.
-pub(super) struct Subject<'a> {
+pub(crate) struct Subject<'a> {
     proxy: Proxy,
     /// `None` if only a port is known.
     balancer: Option<&'a Balancer>,
@@ -48,12 +48,12 @@ pub(super) struct Subject<'a> {
     deadline: Timestamp,
     /// The ports on which a certificate has been seen.
     monitored_tls_ports: BTreeSet<u16>,
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl<'a> Subject<'a> {
     /// A discovered load balancer. `port` is the service's main port, if the user has named one.
-    pub(super) fn discovered(
+    pub(crate) fn discovered(
         balancer: &'a Balancer,
         destinations: Vec<IpAddr>,
         port: Option<u16>,
@@ -79,7 +79,7 @@ impl<'a> Subject<'a> {
     }
 
     /// A load balancer of which only a loopback address is known, as with a container.
-    pub(super) fn behind(proxy: Proxy, mut address: SocketAddr, destinations: Vec<IpAddr>) -> Self {
+    pub(crate) fn behind(proxy: Proxy, mut address: SocketAddr, destinations: Vec<IpAddr>) -> Self {
         if TcpStream::connect_timeout(&address, request::TIMEOUT).is_err() {
             return Self::new(proxy, Vec::new(), destinations);
         }
@@ -108,11 +108,11 @@ impl<'a> Subject<'a> {
         }
     }
 
-    pub(super) fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.balancer.is_some() || !self.listeners.is_empty()
     }
 
-    pub(super) fn ports(&self) -> Ports {
+    pub(crate) fn ports(&self) -> Ports {
         Ports::of(&self.listeners, &self.destinations)
     }
 
@@ -157,7 +157,7 @@ impl<'a> Subject<'a> {
 }
 
 /// The instance that is most likely to receive the clients, if several are running.
-pub(super) fn choose<'a>(
+pub(crate) fn choose<'a>(
     found: &'a Discovery,
     proxy: Option<Proxy>,
     port: Option<u16>,
@@ -172,7 +172,7 @@ pub(super) fn choose<'a>(
 }
 
 /// The load balancer of `config` that has one of this machine's addresses.
-pub(super) fn local_node(config: &Config) -> Option<NodeId> {
+pub(crate) fn local_node(config: &Config) -> Option<NodeId> {
     let local = block_on(local_addresses()).ok()?;
     let mut balancers = (0..).map(NodeId).zip(&config.nodes).filter(|(_, it)| !it.witness);
     balancers

@@ -16,10 +16,10 @@ use super::records::Records;
 use super::report::Report;
 use super::settings::LocalFile;
 use super::{files, trust};
-use crate::cli::print::file_list;
+use crate::site::file_list;
 
 /// The changes for which the operator's consent is requested.
-pub(super) struct Proposal {
+pub(crate) struct Proposal {
     node: String,
     pub(super) from: String,
     /// False if either node is a witness, which has only `vipward.toml`.
@@ -33,7 +33,7 @@ pub(super) struct Proposal {
 
 impl Proposal {
     /// Fetches the configuration of the node `from`, by default the master, and describes the changes in `report`.
-    pub(super) async fn prepare(
+    pub(crate) async fn prepare(
         client: &Client,
         local: &LocalFile,
         from: Option<&str>,
@@ -101,12 +101,12 @@ impl Proposal {
         })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.balancer.is_none() && !self.reloads_daemon
     }
 
     /// Compares the nodes again, and describes each difference.
-    pub(super) async fn remaining_differences(&self, client: &Client) -> Result<Vec<String>> {
+    pub(crate) async fn remaining_differences(&self, client: &Client) -> Result<Vec<String>> {
         let source = Source::fetch(client, &self.from).await;
         let source = source.context("the sync has finished, but the nodes cannot be compared")?;
 

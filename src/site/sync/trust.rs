@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use vipward_manifest::Accounts;
+use vipward_sys::quoting::shell_word;
 
-use crate::cli::service_unit::SERVICE_USER;
+use crate::site::service_unit::SERVICE_USER;
 
 const GROUP_WRITE: u32 = 0o020;
 const OTHERS_WRITE: u32 = 0o002;
@@ -23,7 +24,7 @@ pub(super) fn require_exclusive(path: &Path) -> Result<()> {
 
     let Some(found) = found else { return Ok(()) };
     let found = found.to_string_lossy();
-    let word = shlex::try_quote(&found)?;
+    let word = shell_word(&found);
     bail!(
         "a user other than root can change {found}, and could use a sync to become root; review its contents, and run \
          `sudo chown root {word} && sudo chmod go-w {word}`"

@@ -9,7 +9,7 @@ use vipward_discovery::{Listener, Protocol};
 use vipward_manifest::toml_string;
 use vipward_sys::http::{HttpClient, HttpError, HttpOptions, HttpTarget, ProxyProtocol, Trust};
 
-use crate::cli::block_on;
+use crate::blocking::block_on;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 /// The value of `Content-Length` that makes a request malformed.

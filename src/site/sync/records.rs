@@ -21,7 +21,7 @@ const LOCK_ATTEMPTS: u32 = 20;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The directory with the rollback record and the replaced files.
-pub(super) struct Records {
+pub(crate) struct Records {
     pub(super) directory: PathBuf,
 }
 
@@ -38,12 +38,12 @@ pub(super) struct Reloads {
 
 impl Records {
     /// The records for the daemon with the configuration file `config`.
-    pub(super) fn of(config: &Path) -> Result<Self> {
+    pub(crate) fn of(config: &Path) -> Result<Self> {
         Ok(Self { directory: sync_paths::directory(config)? })
     }
 
     /// Creates the directory, and excludes other syncs until the returned file is closed.
-    pub(super) fn lock(&self) -> Result<File> {
+    pub(crate) fn lock(&self) -> Result<File> {
         let cannot_use = || format!("cannot use {}", self.directory.display());
         fs::DirBuilder::new()
             .recursive(true)
@@ -73,7 +73,7 @@ impl Records {
             .with_context(|| format!("cannot read {}", self.directory.display()))
     }
 
-    pub(super) fn require_finished(&self) -> Result<()> {
+    pub(crate) fn require_finished(&self) -> Result<()> {
         ensure!(
             !self.is_unfinished()?,
             "an earlier sync has not finished; restore the files that it replaced with `sudo vipward sync --recover`"
@@ -103,10 +103,10 @@ impl Records {
 }
 
 /// A process that runs `vipward sync --recover` if this process dies without dropping the guard, as with SIGKILL.
-pub(super) struct RecoveryGuard(Child);
+pub(crate) struct RecoveryGuard(Child);
 
 impl RecoveryGuard {
-    pub(super) fn start(config: &Path, socket: &Path) -> Result<Self> {
+    pub(crate) fn start(config: &Path, socket: &Path) -> Result<Self> {
         // `read` returns when the kernel closes this process's end of the pipe.
         let mut command = Command::new("/bin/sh");
         command.args(["-c", r#"read -r _; exec "$0" sync --recover --config="$1" --socket="$2""#]);

@@ -8,18 +8,18 @@ use vipward_host::consistency::Settings;
 use vipward_manifest::{Accounts, Patterns, exclusion, toml_string};
 
 /// The user in the shipped unit.
-pub(super) const SERVICE_USER: &str = "vipward";
+pub(crate) const SERVICE_USER: &str = "vipward";
 const DROP_IN_DIRECTORY: &str = "/etc/systemd/system/vipward.service.d";
 
 /// The shipped unit, with this machine's drop-ins.
-pub(super) struct ServiceUnit {
+pub(crate) struct ServiceUnit {
     /// The drop-ins' assignments, in the order in which systemd applies them.
     assignments: Vec<(String, String)>,
 }
 
 impl ServiceUnit {
     /// Reads the drop-ins from disk, because systemd may not have loaded them yet.
-    pub(super) fn read() -> Self {
+    pub(crate) fn read() -> Self {
         let entries = std::fs::read_dir(DROP_IN_DIRECTORY).into_iter().flatten().flatten();
         let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
         paths.retain(|path| path.extension().is_some_and(|it| it == "conf") && path.is_file());
@@ -48,12 +48,12 @@ impl ServiceUnit {
         words
     }
 
-    pub(super) fn user(&self) -> &str {
+    pub(crate) fn user(&self) -> &str {
         self.words("User").last().copied().unwrap_or(SERVICE_USER)
     }
 
     /// Whether a capability lets the service read every file.
-    pub(super) fn reads_all_files(&self) -> bool {
+    pub(crate) fn reads_all_files(&self) -> bool {
         let is_root = matches!(self.user(), "root" | "0");
         let granted =
             self.words(if is_root { "CapabilityBoundingSet" } else { "AmbientCapabilities" });
@@ -61,7 +61,7 @@ impl ServiceUnit {
     }
 
     /// Whether the sandbox lets the service write to `directory`.
-    pub(super) fn may_write(&self, directory: &Path) -> bool {
+    pub(crate) fn may_write(&self, directory: &Path) -> bool {
         let paths = self.words("ReadWritePaths");
         paths.iter().any(|path| directory.starts_with(path.trim_start_matches(['-', '+'])))
             || self
@@ -71,7 +71,7 @@ impl ServiceUnit {
     }
 
     /// The compared files that the service cannot read, each with a message. Requires root.
-    pub(super) fn unreadable_files(
+    pub(crate) fn unreadable_files(
         &self,
         settings: &Settings,
     ) -> Result<Vec<(PathBuf, String)>, String> {
@@ -119,13 +119,13 @@ fn assume(user: Uid, groups: &[Gid]) -> rustix::io::Result<()> {
 }
 
 /// Whether `digest_only` covers a file or a whole directory. Such a path needs access, and not an exclusion.
-pub(super) fn is_digest_only(settings: &Settings, path: &Path) -> bool {
+pub(crate) fn is_digest_only(settings: &Settings, path: &Path) -> bool {
     let patterns = Patterns::parse_filter(&settings.wanted.digest_only).unwrap_or_default();
     patterns.matches(path) || patterns.matches(&path.join("file"))
 }
 
 /// How to make the service able to compare `paths`.
-pub(super) fn unreadable_advice<'a>(paths: impl Iterator<Item = &'a Path>) -> String {
+pub(crate) fn unreadable_advice<'a>(paths: impl Iterator<Item = &'a Path>) -> String {
     let patterns: Vec<String> = paths.map(|path| toml_string(&exclusion(path))).collect();
     format!(
         "add {} to `consistency.files` on every node, or let the service read all files: `{}`",
@@ -135,7 +135,7 @@ pub(super) fn unreadable_advice<'a>(paths: impl Iterator<Item = &'a Path>) -> St
 }
 
 /// The command that lets the service read all files from its next start.
-pub(super) fn read_access_command() -> String {
+pub(crate) fn read_access_command() -> String {
     format!(
         "sudo install -D -m 644 /usr/share/doc/vipward/examples/read-files.conf {DROP_IN_DIRECTORY}/read-files.conf && \
          sudo systemctl daemon-reload"

@@ -15,26 +15,26 @@ use vipward_config::{self as config, Config};
 use super::{toml_patch, trust};
 
 /// A version of this node's `vipward.toml`.
-pub(super) struct LocalFile {
+pub(crate) struct LocalFile {
     /// The path, without symbolic links.
     pub(super) path: PathBuf,
     pub(super) text: String,
-    pub(super) config: Config,
+    pub(crate) config: Config,
     /// The settings that all nodes share, in the canonical form that nodes exchange.
     pub(super) shared: Value,
 }
 
 /// A changed key that decides which programs run, or which files a later sync may write.
 #[derive(Debug, Serialize)]
-pub(super) struct CommandChange {
-    pub(super) key: String,
-    pub(super) old: Option<Value>,
-    pub(super) new: Option<Value>,
+pub(crate) struct CommandChange {
+    pub(crate) key: String,
+    pub(crate) old: Option<Value>,
+    pub(crate) new: Option<Value>,
 }
 
 impl LocalFile {
     /// Reads the current file, if root can trust it.
-    pub(super) fn read(path: &Path) -> Result<Self> {
+    pub(crate) fn read(path: &Path) -> Result<Self> {
         let caller = rustix::process::geteuid();
         let is_owner = path.metadata().is_ok_and(|it| it.uid() == caller.as_raw());
         ensure!(caller.is_root() || is_owner, "a sync requires root; use sudo");

@@ -10,14 +10,15 @@ use tokio::process::Command;
 use tokio::time::timeout;
 use vipward_discovery::{Balancer, Proxy};
 use vipward_host::consistency::run_repair_command;
+use vipward_sys::quoting::shell_line;
 
 /// The time limit for a test or a reload command, as in an automatic repair.
-pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a failed test's output is shown.
 const MAX_OUTPUT_BYTES: u64 = 16 << 10;
 
 #[derive(Clone)]
-pub(super) struct ConfigTest {
+pub(crate) struct ConfigTest {
     command: Vec<String>,
     /// `None` for `pull_test`, which runs as the caller.
     process: Option<ProcessContext>,
@@ -32,11 +33,11 @@ struct ProcessContext {
 }
 
 impl ConfigTest {
-    pub(super) fn configured(command: Vec<String>) -> Self {
+    pub(crate) fn configured(command: Vec<String>) -> Self {
         Self { command, process: None }
     }
 
-    pub(super) fn discovered(balancer: &Balancer) -> Option<Self> {
+    pub(crate) fn discovered(balancer: &Balancer) -> Option<Self> {
         let mut command = vec![balancer.program.as_ref()?.to_str()?.to_owned()];
         command.extend_from_slice(&balancer.test_arguments);
 
@@ -48,7 +49,7 @@ impl ConfigTest {
         Some(Self { command, process: Some(process) })
     }
 
-    pub(super) async fn run(&self) -> Result<()> {
+    pub(crate) async fn run(&self) -> Result<()> {
         match &self.process {
             None => {
                 run_repair_command(&self.command, COMMAND_TIMEOUT).await.map_err(anyhow::Error::msg)
@@ -109,10 +110,6 @@ fn haproxy_environment(pid: i32) -> Vec<(String, String)> {
         .filter(|(name, _)| !INTERNAL.iter().any(|prefix| name.starts_with(prefix)))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
-}
-
-pub(super) fn shell_line(command: &[String]) -> String {
-    shlex::try_join(command.iter().map(String::as_str)).unwrap_or_else(|_| command.join(" "))
 }
 
 #[cfg(test)]

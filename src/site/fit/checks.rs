@@ -12,7 +12,7 @@ use vipward_sys::http::HttpTarget;
 
 use super::request::{Failure, Request, TIMEOUT};
 use super::{Subject, may_speak_http};
-use crate::cli::block_on;
+use crate::blocking::block_on;
 use crate::site::certificates;
 
 const FATAL: &str = "fatal = true";
@@ -26,8 +26,8 @@ const LOGIN_PORTS: [u16; 4] = [22, 2222, 3306, 3307];
 
 /// One `[[checks]]` table.
 #[derive(Clone, Debug)]
-pub(in crate::cli) struct CheckTable {
-    pub(in crate::cli) name: String,
+pub(crate) struct CheckTable {
+    pub(crate) name: String,
     /// What the check tests, for a summary.
     target: String,
     keys: String,
@@ -35,20 +35,20 @@ pub(in crate::cli) struct CheckTable {
 
 impl CheckTable {
     /// The check of the process `name`. If the bridge serves all clients during a restart, it can tolerate a longer one.
-    pub(in crate::cli) fn process(proxy: Proxy, name: &str, is_bridged: bool) -> Self {
+    pub(crate) fn process(proxy: Proxy, name: &str, is_bridged: bool) -> Self {
         let grace = if is_bridged { "auto" } else { "500ms" };
         let keys = format!("process = {}\ngrace = \"{grace}\"\n{FATAL}", toml_string(name));
         Self { name: format!("{}-process", proxy.name()), target: name.to_owned(), keys }
     }
 
     /// The check that lets the bridge take over from a hung nginx within a fraction of a second.
-    pub(in crate::cli) fn accept_queue(ports: &[u16]) -> Self {
+    pub(crate) fn accept_queue(ports: &[u16]) -> Self {
         let keys = format!("accept_queue = {ports:?}\n{FATAL}");
         Self { name: "nginx-queue".into(), target: "the accept queues".into(), keys }
     }
 
     /// The check of a load balancer that cannot be tested. TLS is often passed through, so only two ports imply HTTP.
-    pub(in crate::cli) fn assumed(proxy: Proxy, address: SocketAddr, url: Option<&str>) -> Self {
+    pub(crate) fn assumed(proxy: Proxy, address: SocketAddr, url: Option<&str>) -> Self {
         match (url, address.port()) {
             (Some(url), _) => Self {
                 name: "health".into(),
@@ -65,11 +65,11 @@ impl CheckTable {
     }
 
     /// What the check tests.
-    pub(in crate::cli) fn target(&self) -> &str {
+    pub(crate) fn target(&self) -> &str {
         &self.target
     }
 
-    pub(in crate::cli) fn to_toml(&self) -> String {
+    pub(crate) fn to_toml(&self) -> String {
         format!("[[checks]]\nname = {}\n{}", toml_string(&self.name), self.keys)
     }
 
@@ -99,7 +99,7 @@ fn port_check_name(proxy: Proxy) -> String {
 
 impl Subject<'_> {
     /// The check that the load balancer responds. Warns unless that check can safely fail a frozen process over.
-    pub(in crate::cli) fn port_check(&mut self) -> Option<CheckTable> {
+    pub(crate) fn port_check(&mut self) -> Option<CheckTable> {
         let name = port_check_name(self.proxy);
         let is_uncounted = |it: &&Listener| !it.frontend.counts_connections;
         let is_unlimited = |it: &&Listener| {
@@ -131,7 +131,7 @@ impl Subject<'_> {
     }
 
     /// The check of the user's own URL. Fails if the load balancer rejects every form of the request.
-    pub(in crate::cli) fn health_check(&mut self, url: &str) -> Result<CheckTable, String> {
+    pub(crate) fn health_check(&mut self, url: &str) -> Result<CheckTable, String> {
         let target = url.parse::<HttpTarget>().map_err(|error| format!("--health-url: {error}"))?;
         let request = Request { url: url.to_owned(), ..Request::default() };
         let table = |request: &Request| CheckTable::http("health".into(), request, FATAL);
@@ -174,7 +174,7 @@ impl Subject<'_> {
 
     /// Checks that report the expiry of HTTPS certificates. They are not fatal, because sites come and go. The daemon
     /// monitors the remaining certificates without a check.
-    pub(in crate::cli) fn certificate_checks(&mut self) -> Vec<CheckTable> {
+    pub(crate) fn certificate_checks(&mut self) -> Vec<CheckTable> {
         let mut checks = Vec::new();
         for listener in certificates::listeners(&self.listeners) {
             let has_room = checks.len() < MAX_CERTIFICATE_CHECKS;

@@ -12,7 +12,7 @@ const TOO_MANY_REQUESTS: u16 = 429;
 
 impl Probe {
     /// The comparative check that sends this request to `address`, without a test.
-    pub(in crate::cli) fn check(&self, group: &str, address: SocketAddr) -> Option<CheckTable> {
+    pub(crate) fn check(&self, group: &str, address: SocketAddr) -> Option<CheckTable> {
         let mut keys = vec![format!("timeout = \"{:?}\"", self.timeout)];
         if self.timeout > VipProbe::DEFAULT_TIMEOUT {
             keys.push(format!("interval = \"{:?}\"", self.timeout));
@@ -30,11 +30,7 @@ impl Probe {
 
 impl Subject<'_> {
     /// Returns `None`, with a warning, unless the check passes and is harmless.
-    pub(in crate::cli) fn comparative_check(
-        &mut self,
-        group: &str,
-        probe: &Probe,
-    ) -> Option<CheckTable> {
+    pub(crate) fn comparative_check(&mut self, group: &str, probe: &Probe) -> Option<CheckTable> {
         match self.tested_address(probe) {
             Ok(address) => probe.check(group, address),
             Err(reason) => {
@@ -78,7 +74,7 @@ impl Subject<'_> {
     }
 }
 
-pub(in crate::cli) fn omitted_check_warning(reason: &str) -> String {
+pub(crate) fn omitted_check_warning(reason: &str) -> String {
     format!(
         "the comparative check was omitted, because {reason}. Without it, a master that returns only errors keeps the \
          VIP (docs/checks-and-hooks.md#fail-over-on-errors)"

@@ -9,7 +9,7 @@ use vipward_discovery::Files;
 use vipward_manifest::pull::{Plan, PullContext};
 use vipward_manifest::{Difference, EntryName, Manifest, Patterns, compare, printable};
 
-use crate::cli::print::file_list;
+use crate::site::file_list;
 
 /// The differences on disk that the daemons see. Files that neither daemon can read are compared by their metadata.
 pub(super) fn differences(manifests: &SyncManifests) -> Vec<Difference> {

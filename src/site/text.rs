@@ -1,0 +1,24 @@
+//! Parts of messages about a load balancer.
+
+use std::fmt::Display;
+
+use vipward_discovery::Balancer;
+
+/// Names the first few paths for a message, and counts the others. Returns `None` without any path.
+pub(crate) fn file_list(mut paths: impl Iterator<Item = impl Display>) -> Option<String> {
+    const MAX_NAMED: usize = 4;
+    let named: Vec<String> = paths.by_ref().take(MAX_NAMED).map(|it| it.to_string()).collect();
+
+    match paths.count() {
+        0 => (!named.is_empty()).then(|| named.join(", ")),
+        more => Some(format!("{} and {more} more", named.join(", "))),
+    }
+}
+
+/// Names the place where a load balancer reports why it has rejected a reload.
+pub(crate) fn error_log(balancer: Option<&Balancer>) -> String {
+    let file = balancer.and_then(|it| it.error_log.as_ref()).map(|path| path.display().to_string());
+    let journal = || Some(format!("`sudo journalctl -u {}`", balancer?.unit()?));
+
+    file.or_else(journal).unwrap_or_else(|| "the load balancer's error log".to_owned())
+}
