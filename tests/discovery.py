@@ -1,15 +1,18 @@
 #!/usr/bin/env python3
-"""Tests the parts of load balancer discovery that depend on systemd. Requires root.
+"""Tests the parts of load balancer discovery that depend on systemd or Podman. Requires root.
 
-Usage: tests/discovery.py PROGRAM
+Usage: tests/discovery.py PROGRAM [CASE...]
 """
 
 import re
 import sys
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
-from harness.catalogue import image
+import containerized
+from harness.catalogue import image, podman
 from harness.catalogue.sites import Feature, Nginx
 from harness.commands import REPOSITORY
 from harness.runner import isolated, judged, summarize
@@ -58,23 +61,38 @@ def exercise(machine: Machine) -> None:
     require(machine.shell(f"stat -c %a {SITE.site_file}").strip() == "600", "the private file's mode has changed")
 
 
+def fit_private_site(layer: Path) -> None:
+    build_router()
+    machine = Machine(Path("/run/machines"), "lb-a", "10.0.1.10", image.stack(layer), in_vpc=False)
+    try:
+        boot(machine)
+        exercise(machine)
+    finally:
+        machine.remove()
+
+
+CASES: dict[str, Callable[[Path], None]] = {
+    "private-site": fit_private_site,
+    "container-questions": containerized.ask_instead_of_guessing,
+    **{name: partial(containerized.exercise, site) for name, site in containerized.SITES.items()},
+}
+
+
 def main() -> int:
     if sys.argv[1] == "--inside":
-        build_router()
-        machine = Machine(Path("/run/machines"), "lb-a", "10.0.1.10", image.stack(Path(sys.argv[2])), in_vpc=False)
-        try:
-            boot(machine)
-            exercise(machine)
-        finally:
-            machine.remove()
+        CASES[sys.argv[2]](Path(sys.argv[3]))
         return 0
+    if not set(sys.argv[2:]) <= set(CASES):
+        sys.exit(f"the cases are: {' '.join(CASES)}")
 
+    podman.prepare()
     with tempfile.TemporaryDirectory(prefix="vipward-discovery-") as directory:
-        result = isolated(__file__, "--inside", image.build(Path(directory), Path(sys.argv[1])))
-    judged(
-        "init and the sandboxed daemon fit a private site in its own unit",
-        f"exit status {result.returncode}\n{result.stdout}" if result.returncode else "",
-    )
+        layer = image.build(Path(directory), Path(sys.argv[1]))
+        for case in sys.argv[2:] or CASES:
+            result = isolated(__file__, "--inside", case, layer)
+            judged(
+                f"discovery: {case}", f"exit status {result.returncode}\n{result.stdout}" if result.returncode else ""
+            )
     return summarize()
 
 

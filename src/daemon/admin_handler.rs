@@ -21,6 +21,7 @@ use vipward_host::kernel::AnnouncedAddresses;
 use vipward_host::lvs;
 use vipward_host::seamless::BridgeStatus;
 use vipward_manifest::DiffDocument;
+use vipward_manifest::Locator;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Stats};
 
@@ -67,7 +68,7 @@ pub(crate) struct AdminHandler {
     /// When the last preflight ended.
     pub(super) preflight_at: Mutex<Option<Timestamp>>,
     /// Where the configuration does not fit the load balancer or the LAN.
-    pub(super) site_warnings: Mutex<Vec<String>>,
+    pub(super) site_warnings: Mutex<super::site_watch::Warnings>,
     /// Why this host could not reply to the clients of an IPv6 VIP.
     pub(super) ipv6_problem: Mutex<Option<vipward_host::kernel::Ipv6Problem>>,
     pub(super) unloaded_file: Mutex<Option<super::unloaded_file::UnloadedFile>>,
@@ -143,9 +144,8 @@ impl AdminHandler {
         );
 
         document.reboot_warnings.extend(super::unloaded_file::warning(self, &document.node));
-        document
-            .site_warnings
-            .clone_from(&self.site_warnings.lock().unwrap_or_else(PoisonError::into_inner));
+        document.site_warnings =
+            self.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).all();
         for group in &mut document.groups {
             group.probe = self.probes.borrow().get(&group.name).cloned();
         }
@@ -303,8 +303,10 @@ impl AdminHandler {
                 if let Ok(manifest) = self.consistency.current_manifest().await {
                     let paths = manifest.unapplied().filter_map(|name| name.path());
                     let files = paths.map(str::to_owned).collect();
+                    let applied = self.consistency.applied();
                     let _ = reply.send(api::UnloadedDocument {
-                        pid_file: self.consistency.pid_file(),
+                        pid_file: applied.as_ref().and_then(Locator::pid_file).map(Into::into),
+                        container_mount: applied.as_ref().and_then(Locator::mount).map(Into::into),
                         files,
                     });
                 }

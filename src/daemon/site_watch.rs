@@ -2,7 +2,6 @@
 //! health checks.
 
 use std::net::IpAddr;
-use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -12,8 +11,8 @@ use tokio::time::sleep;
 use vipward_config::Config;
 use vipward_core::{NodeId, RoleName};
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::last_load;
-use vipward_sys::clock;
+use vipward_manifest::Load;
+use vipward_sys::{clock, procfs};
 
 use super::admin_handler::AdminHandler;
 use crate::site::certificates::Survey;
@@ -27,7 +26,20 @@ const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(600);
 const UNRESOLVED_ADDRESS: &str = "the daemon cannot resolve a variable in a `bind` line of HAProxy, so a check of that listener \
     fails at `maxconn`; define the variable with `presetenv`, or in HAProxy's systemd unit where every user can read it";
 
-/// Examines the site periodically, and after a change to the compared files or to this node's VIPs.
+/// The status's warnings about the site, by the task that maintains them.
+#[derive(Default)]
+pub(super) struct Warnings {
+    examination: Vec<String>,
+    certificates: Vec<String>,
+}
+
+impl Warnings {
+    pub(super) fn all(&self) -> Vec<String> {
+        [&self.examination[..], &self.certificates].concat()
+    }
+}
+
+/// Examines the site periodically, and after a change to the compared files, this node's VIPs or the load balancer's workers.
 pub(super) async fn watch(
     me: NodeId,
     config: watch::Receiver<Arc<Config>>,
@@ -41,7 +53,11 @@ pub(super) async fn watch(
         sleep(POLL_INTERVAL).await;
         let config = Arc::clone(&config.borrow());
         let owned = owned_vips(&config, &handler).await;
-        let state = Some((handler.consistency.snapshot().map(|it| it.digest), owned.clone()));
+        let state = Some((
+            handler.consistency.snapshot().map(|it| it.digest),
+            owned.clone(),
+            latest_load(&handler).await,
+        ));
 
         if state == examined && clock::now() < due {
             // The checks need the new process soon after a restart.
@@ -58,7 +74,7 @@ pub(super) async fn watch(
         }
 
         warnings.extend(discover(&config, me, &handler).await);
-        *handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner) = warnings;
+        handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).examination = warnings;
     }
 }
 
@@ -84,13 +100,21 @@ async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> V
     let (config, checks) = (Arc::clone(config), handler.reasons.clone());
     let examination = spawn_blocking(move || {
         let found = Discovery::run();
-        let Some(balancer) = site::monitored(&config, me, &found) else { return Vec::new() };
-        checks.set_balancer(balancer.clone());
+        let balancer = site::monitored(&config, me, &found);
+        let unverified = site::unverified(&config, me, &found, balancer);
+        let Some(balancer) = balancer else { return unverified };
+
+        // The checks must remember the listeners that a stopping process has closed.
+        let is_stopping = balancer.listeners.is_empty()
+            && checks.balancer().is_some_and(|known| known.pid == balancer.pid);
+        if !is_stopping {
+            checks.set_balancer(balancer.clone());
+        }
 
         let gaps = site::gaps(&config, me, balancer).into_iter();
         let warnings = gaps.filter(|it| it.kind != GapKind::Accepted).map(|it| it.message);
         let unresolved = balancer.has_unresolved_address.then(|| UNRESOLVED_ADDRESS.to_owned());
-        warnings.chain(unresolved).collect()
+        warnings.chain(unresolved).chain(unverified).collect()
     });
     examination.await.unwrap_or_default()
 }
@@ -105,14 +129,27 @@ pub(super) async fn watch_certificates(
     let (mut examined, mut due) = (None, clock::now());
     loop {
         if let Some(balancer) = handler.reasons.balancer().filter(|balancer| is_running(balancer)) {
-            let checks: Vec<_> = config.borrow().checks_of(me).cloned().collect();
-            let pid_file = balancer.pid_file.clone();
-            let loaded_at = spawn_blocking(move || last_load(&pid_file?)).await.unwrap_or_default();
-            let state = Some((balancer.listeners.clone(), checks.clone(), loaded_at));
+            let config = Arc::clone(&config.borrow());
+            let checks: Vec<_> = config.checks_of(me).cloned().collect();
+            let state =
+                Some((balancer.listeners.clone(), checks.clone(), latest_load(&handler).await));
 
             if state != examined || clock::now() >= due {
-                let survey = site::certificates::survey(&balancer.listeners, &[], &checks).await;
-                let interval = if survey.expiring.is_empty() {
+                let destinations: Vec<_> = config
+                    .groups
+                    .iter()
+                    .flat_map(|group| site::destinations(&config, group, me))
+                    .collect();
+                let survey =
+                    site::certificates::survey(&balancer.listeners, &destinations, &checks).await;
+                handler
+                    .site_warnings
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .certificates
+                    .clone_from(&survey.unmonitored);
+
+                let interval = if survey.expiring.is_empty() && survey.unmonitored.is_empty() {
                     CERTIFICATE_INTERVAL
                 } else {
                     EXAMINATION_INTERVAL
@@ -125,6 +162,11 @@ pub(super) async fn watch_certificates(
     }
 }
 
+async fn latest_load(handler: &AdminHandler) -> Option<Load> {
+    let pid = handler.reasons.balancer()?.pid;
+    spawn_blocking(move || Load::latest(pid)).await.ok()?
+}
+
 fn is_running(balancer: &Balancer) -> bool {
-    Path::new(&format!("/proc/{}", balancer.pid)).exists()
+    procfs::exists(balancer.pid)
 }

@@ -1,6 +1,5 @@
 //! Checks the preconditions of a drill on the target machine. Each voter runs its own checks in addition.
 
-use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -120,12 +119,11 @@ async fn is_restarted(pid: i32) -> Result<String, String> {
         )
     };
 
-    let cgroup = std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
-        .map_err(|_| bad("the daemon's systemd unit is unknown"))?;
-    let unit = unit_of(&cgroup).ok_or_else(|| bad("the daemon is not a systemd service"))?;
+    let unit = vipward_sys::procfs::service(pid)
+        .ok_or_else(|| bad("the daemon is not a systemd service"))?;
 
     let asked = Command::new("systemctl")
-        .args(["show", "-p", "Restart", "--value", unit])
+        .args(["show", "-p", "Restart", "--value", &unit])
         .kill_on_drop(true)
         .output();
     let output = timeout(SYSTEMCTL_TIMEOUT, asked)
@@ -137,24 +135,5 @@ async fn is_restarted(pid: i32) -> Result<String, String> {
     match String::from_utf8_lossy(&output.stdout).trim() {
         "no" | "on-success" | "" => Err(bad(&format!("{unit} has no suitable Restart= setting"))),
         restart => Ok(format!("{unit} has Restart={restart}")),
-    }
-}
-
-fn unit_of(cgroup: &str) -> Option<&str> {
-    cgroup
-        .trim()
-        .rsplit('/')
-        .find(|part| Path::new(part).extension().is_some_and(|it| it == "service"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_unit_of_a_process_is_read() {
-        assert_eq!(unit_of("0::/system.slice/vipward.service\n"), Some("vipward.service"));
-        assert_eq!(unit_of("0::/system.slice/vipward.service/sub\n"), Some("vipward.service"));
-        assert_eq!(unit_of("0::/user.slice/session-3.scope\n"), None);
     }
 }

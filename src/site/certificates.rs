@@ -114,7 +114,7 @@ pub(crate) fn listeners(all: &[Listener]) -> Vec<Listener> {
     found
 }
 
-fn server_name(listener: &Listener) -> Option<&str> {
+pub(super) fn server_name(listener: &Listener) -> Option<&str> {
     listener.frontend.sites.first().map(|it| it.name.as_str())
 }
 

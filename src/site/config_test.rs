@@ -12,6 +12,8 @@ use vipward_discovery::{Balancer, Proxy};
 use vipward_host::consistency::run_repair_command;
 use vipward_sys::quoting::shell_line;
 
+use super::container;
+
 /// The time limit for a test or a reload command, as in an automatic repair.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a failed test's output is shown.
@@ -20,7 +22,7 @@ const MAX_OUTPUT_BYTES: u64 = 16 << 10;
 #[derive(Clone)]
 pub(crate) struct ConfigTest {
     command: Vec<String>,
-    /// `None` for `pull_test`, which runs as the caller.
+    /// `None` for `pull_test` and for a container engine's command, which run as the caller.
     process: Option<ProcessContext>,
 }
 
@@ -38,6 +40,11 @@ impl ConfigTest {
     }
 
     pub(crate) fn discovered(balancer: &Balancer) -> Option<Self> {
+        if balancer.container.is_some() {
+            let is_root = rustix::process::geteuid().is_root();
+            return container::test_command(balancer).filter(|_| is_root).map(Self::configured);
+        }
+
         let mut command = vec![balancer.program.as_ref()?.to_str()?.to_owned()];
         command.extend_from_slice(&balancer.test_arguments);
 
@@ -102,13 +109,10 @@ impl ProcessContext {
 fn haproxy_environment(pid: i32) -> Vec<(String, String)> {
     const INTERNAL: [&str; 4] =
         ["HAPROXY_MWORKER", "HAPROXY_PROCESSES", "HAPROXY_STARTUPLOGS", "NOTIFY_SOCKET"];
-    let text =
-        vipward_sys::file::read_to_string(format!("/proc/{pid}/environ")).unwrap_or_default();
 
-    text.split('\0')
-        .filter_map(|assignment| assignment.split_once('='))
+    vipward_sys::procfs::environment(pid)
+        .into_iter()
         .filter(|(name, _)| !INTERNAL.iter().any(|prefix| name.starts_with(prefix)))
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }
 

@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use vipward_config::{Config, Consistency, Group};
+use vipward_config::{CheckKind, Config, Consistency, Group};
 use vipward_core::NodeId;
 use vipward_discovery::Balancer;
-use vipward_manifest::{Patterns, printable, toml_string};
+use vipward_manifest::{exclusion, printable, toml_string};
 
-use super::{Ports, destinations, file_list, port_ranges};
+use super::service_unit::unlisted_certificates_warning;
+use super::{Ports, certificates, destinations, file_list, port_ranges};
 
 #[derive(Debug)]
 pub(crate) struct Gap {
@@ -35,7 +36,10 @@ impl GapKind {
 /// The gaps on the node `me`. Blocks.
 pub(crate) fn gaps(config: &Config, me: NodeId, balancer: &Balancer) -> Vec<Gap> {
     let mut gaps = files(&config.consistency, balancer);
-    gaps.extend(pid_file(&config.consistency, balancer));
+    gaps.extend(applied(&config.consistency, balancer));
+    gaps.extend(unmounted(&config.consistency, balancer));
+    gaps.extend(replaced_mounts(&config.consistency, balancer));
+    gaps.extend(unmonitored_certificates(config, me, balancer));
 
     for group in config.groups.iter().filter(|it| it.includes(me)) {
         let ports = Ports::of(&balancer.listeners, &destinations(config, group, me));
@@ -45,7 +49,7 @@ pub(crate) fn gaps(config: &Config, me: NodeId, balancer: &Balancer) -> Vec<Gap>
 }
 
 fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balancer) -> Vec<Gap> {
-    let patterns = Patterns::parse(&settings.files).unwrap_or_default();
+    let patterns = settings.patterns();
     let aliases: Vec<_> =
         patterns.roots().iter().filter_map(|it| Some((it.canonicalize().ok()?, it))).collect();
     let is_linked = |real: PathBuf| {
@@ -106,18 +110,72 @@ fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balance
     gaps
 }
 
-fn pid_file(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
-    let (configured, actual) = settings.pid_file.as_ref().zip(balancer.pid_file.as_ref())?;
-    let is_same = configured.canonicalize().ok() == actual.canonicalize().ok();
+fn applied(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
+    let (configured, actual) = settings.applied.as_ref().zip(balancer.locator())?;
+    let is_same = configured.path().canonicalize().ok() == actual.path().canonicalize().ok()
+        && actual.pid_file().is_some()
+        || configured.find().is_some_and(|process| process.pid == balancer.pid);
 
     (!is_same).then(|| {
         GapKind::Ineffective.with(&format!(
-            "{} is not the pid file of {}; set `consistency.applied.pid_file` to {} on every node",
-            configured.display(),
+            "{} does not identify the running {}; set `consistency.applied.{}` to {} on every node",
+            configured.path().display(),
             balancer.name,
-            toml_string(&actual.to_string_lossy())
+            actual.key(),
+            toml_string(&actual.path().to_string_lossy())
         ))
     })
+}
+
+fn unmounted(settings: &Consistency, Balancer { name, files, .. }: &Balancer) -> Option<Gap> {
+    let patterns = settings.patterns();
+    let paths: Vec<_> = files.unmounted.iter().filter(|path| !patterns.excludes(path)).collect();
+
+    Some(GapKind::Partial.with(&format!(
+        "{name} reads {} from its container's image, which vipward does not compare; mount the configuration from the \
+         host and list it in `consistency.files`, or accept this with {} there",
+list(&paths)?, toml_string(&exclusion(paths.first()?))
+)))
+}
+
+fn replaced_mounts(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
+    let container = balancer.container.as_ref()?;
+    let deleted =
+        container.volumes().find(|mount| mount.is_deleted).map(|mount| mount.source.as_path());
+    let path =
+        settings.container_mount().filter(|path| !container.mounts.shows(path)).or(deleted)?;
+
+    Some(GapKind::Partial.with(&format!(
+        "the container of {} does not have the current {}, so a reload cannot load it; restart the container",
+balancer.name, path.display()
+)))
+}
+
+fn unmonitored_certificates(config: &Config, me: NodeId, balancer: &Balancer) -> Vec<Gap> {
+    let unlisted = balancer.files.unlisted_certificates.iter();
+    let mut messages: Vec<_> = unlisted.map(|path| unlisted_certificates_warning(path)).collect();
+
+    // The daemon does not know the published ports, so only a check can reach these listeners.
+    for listener in balancer
+        .container
+        .iter()
+        .flat_map(|container| certificates::listeners(&container.listeners))
+    {
+        let site = certificates::server_name(&listener);
+        let is_checked = config.checks_of(me).any(|check| {
+            let CheckKind::Http { url } = &check.kind else { return false };
+            url.is_https() && site.is_none_or(|site| site == url.server_name())
+        });
+
+        if !is_checked {
+            messages.push(format!(
+                "the container's certificate {} can expire unnoticed; add an HTTPS check of its published port \
+                 (docs/certificates.md)",
+certificates::name(site, listener.address.port())
+));
+        }
+    }
+    messages.iter().map(|message| GapKind::Partial.with(message)).collect()
 }
 
 fn bridge(group: &Group, Ports { mut tcp, udp, .. }: Ports, name: &str) -> Vec<Gap> {

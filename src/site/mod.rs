@@ -4,6 +4,7 @@
 pub(crate) mod certificates;
 pub(crate) mod config_test;
 mod conflicts;
+pub(crate) mod container;
 pub(crate) mod fit;
 mod gaps;
 pub(crate) mod probe;
@@ -11,17 +12,18 @@ pub(crate) mod service_unit;
 pub(crate) mod sync;
 mod text;
 mod traffic;
+mod unverified;
 
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
 pub(crate) use gaps::{GapKind, gaps};
 pub(crate) use text::{error_log, file_list};
 pub(crate) use traffic::{Ports, client_address, destinations, local_addresses, port_ranges};
+pub(crate) use unverified::unverified;
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::Patterns;
 
-/// The running load balancer to which the configuration refers: by its pid file, its files, or a check.
+/// The running load balancer to which the configuration refers: by `applied`, its files, or a check.
 pub(crate) fn monitored<'a>(
     config: &Config,
     me: NodeId,
@@ -31,18 +33,30 @@ pub(crate) fn monitored<'a>(
     groups.peek()?;
     let addresses: Vec<_> = groups.flat_map(|it| destinations(config, it, me)).collect();
 
-    let files = Patterns::parse(&config.consistency.files).unwrap_or_default();
+    let files = config.consistency.patterns();
     let is_compared =
         |it: &&Balancer| it.files.main.as_ref().is_some_and(|main| files.matches(main));
-    let is_checked = |it: &&Balancer| {
-        !Ports::of(&it.listeners, &addresses).tcp.is_empty()
-            && config.checks_of(me).any(|check| monitors(check, it))
+    let applied = config.consistency.applied.as_ref();
+    let is_checked = |balancer: &&Balancer| {
+        // A check's name or port also fits an unrelated container.
+        let is_candidate = balancer.container.is_none() || applied.is_none();
+        let may_have_clients = balancer.container.is_some() && balancer.listeners.is_empty()
+            || !Ports::of(&balancer.listeners, &addresses).tcp.is_empty();
+        is_candidate
+            && may_have_clients
+            && config.checks_of(me).any(|check| monitors(check, balancer))
     };
 
-    let by_pid_file = config.consistency.pid_file.as_ref().and_then(|it| found.by_pid_file(it));
-    by_pid_file
+    applied
+        .and_then(|locator| found.find(locator))
         .or_else(|| found.balancers.iter().find(is_compared))
-        .or_else(|| found.balancers.iter().find(is_checked))
+        .or_else(|| {
+            found
+                .balancers
+                .iter()
+                .filter(is_checked)
+                .min_by_key(|balancer| balancer.has_own_network())
+        })
 }
 
 /// Whether a check names the load balancer, or one of its ports.

@@ -119,6 +119,11 @@ async fn local_address(
     destinations: &[IpAddr],
     port: u16,
 ) -> Result<SocketAddr, Failure> {
+    if balancer.has_own_network() {
+        return Err(Failure::Untested(
+            "the load balancer is behind a container's published ports".to_owned(),
+        ));
+    }
     if balancer.listeners.is_empty() && !balancer.unknown.is_empty() {
         return Err(Failure::Untested(
             "the listeners are unknown; discovering them may require root".to_owned(),

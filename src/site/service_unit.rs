@@ -10,6 +10,14 @@ use vipward_manifest::{Accounts, Patterns, exclusion, toml_string};
 /// The user in the shipped unit.
 pub(crate) const SERVICE_USER: &str = "vipward";
 const DROP_IN_DIRECTORY: &str = "/etc/systemd/system/vipward.service.d";
+/// The directories that the service's sandbox hides, and the setting that reveals each.
+const SANDBOXED: [(&str, &str); 4] = [
+    ("/home", "ProtectHome=read-only"),
+    ("/root", "ProtectHome=read-only"),
+    ("/tmp", "PrivateTmp=no"),
+    ("/var/tmp", "PrivateTmp=no"),
+];
+const MAX_LINKS: usize = 40;
 
 /// The shipped unit, with this machine's drop-ins.
 pub(crate) struct ServiceUnit {
@@ -116,6 +124,44 @@ fn assume(user: Uid, groups: &[Gid]) -> rustix::io::Result<()> {
         set_thread_res_gid(*primary, *primary, *primary)?;
     }
     set_thread_res_uid(user, user, user)
+}
+
+/// A warning if `path`, or a link on the way to it, is in a directory that the shipped unit hides. Blocks.
+pub(crate) fn sandbox_warning(path: &Path) -> Option<String> {
+    let mut steps =
+        std::iter::successors(Some(path.to_owned()), |path| follow_link(path)).take(MAX_LINKS);
+    steps.find_map(|path| {
+let (_, setting) = SANDBOXED.into_iter().find(|(directory, _)| path.starts_with(directory))?;
+Some(format!(
+            "the service's sandbox hides {}, so it is not compared; on each load balancer, run `sudo systemctl edit \
+             vipward`, and add `{setting}` under `[Service]`",
+            path.display()
+))
+})
+}
+
+/// Replaces the outermost link in `path`, whose target need not exist.
+fn follow_link(path: &Path) -> Option<PathBuf> {
+    let link = path.ancestors().filter(|above| above.is_symlink()).last()?;
+    let mut followed = link.parent()?.to_owned();
+
+    for name in link.read_link().ok()?.iter().chain(path.strip_prefix(link).ok()?) {
+        if name == ".." {
+            followed.pop();
+        } else {
+            followed.push(name);
+        }
+    }
+    Some(followed)
+}
+
+/// The warning about certificates whose server names the service cannot find out.
+pub(crate) fn unlisted_certificates_warning(directory: &Path) -> String {
+    format!(
+        "the certificates in {} can expire unnoticed, because the service cannot list that directory; let the user \
+         {SERVICE_USER} list it on the host, and keep the files in it private (docs/certificates.md)",
+        directory.display()
+    )
 }
 
 /// Whether `digest_only` covers a file or a whole directory. Such a path needs access, and not an exclusion.

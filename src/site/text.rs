@@ -20,5 +20,10 @@ pub(crate) fn error_log(balancer: Option<&Balancer>) -> String {
     let file = balancer.and_then(|it| it.error_log.as_ref()).map(|path| path.display().to_string());
     let journal = || Some(format!("`sudo journalctl -u {}`", balancer?.unit()?));
 
-    file.or_else(journal).unwrap_or_else(|| "the load balancer's error log".to_owned())
+    let engine = balancer.and_then(|balancer| balancer.container.as_ref()?.engine.as_ref());
+    let container = engine.map(|engine| format!("`sudo {} logs {}`", engine.program, engine.id));
+
+    file.or(container)
+        .or_else(journal)
+        .unwrap_or_else(|| "the load balancer's error log".to_owned())
 }

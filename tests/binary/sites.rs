@@ -302,7 +302,7 @@ fn a_listener_that_cannot_be_checked_safely_gets_no_fatal_request() {
                 output.split_once("to HAProxy:\n").unwrap().1.split_once("and reload").unwrap();
             node.start_haproxy(&(site + printed));
             let (_, file) = node.init(LAN);
-            node.assert_has(&file, &["127.0.0.1:8405", "[400] }\nfatal = true"]);
+            node.assert_has(&file, &["127.0.0.1:10001", "[400] }\nfatal = true"]);
         }
     });
 }
@@ -426,7 +426,7 @@ fn the_printed_health_listener_needs_no_change_to_the_settings() {
         node.wait_for_check(None);
 
         node.signal_workers("STOP");
-        node.wait_for_check(Some("the health listener on 127.0.0.1:8405"));
+        node.wait_for_check(Some("the health listener on 127.0.0.1:10001"));
 
         node.start_haproxy(site);
         node.wait_for_check(None);
@@ -648,5 +648,68 @@ fn wait_sends_the_probes_request_to_the_local_load_balancer() {
         node.start_nginx("server { listen 127.0.0.1:80; return 200; }");
         let (is_blocked, output) = wait(node, "");
         assert!(is_blocked && output.contains("does not listen on port 80"), "{output}");
+    });
+}
+
+#[test]
+fn a_health_listener_that_is_added_later_reveals_a_graceful_stop() {
+    on_node(|node| {
+        let backend = std::net::TcpListener::bind("127.0.0.1:81").unwrap();
+        let site = "listen database\n mode tcp\n bind 10.0.1.10:5432\n server a 127.0.0.1:81\n";
+        node.start_haproxy(site);
+        node.configure(&node.init(LAN).1);
+        let _daemon = node.start_daemon();
+        node.wait_for_check(None);
+
+        // The frozen worker shows when the daemon has found the listener.
+        node.start_haproxy(&format!(
+            "{site}frontend vipward-health\n bind 127.0.0.1:10001\n monitor-uri /"
+        ));
+        let _connection =
+            (TcpStream::connect("10.0.1.10:5432").unwrap(), backend.accept().unwrap());
+        node.signal_workers("STOP");
+        node.wait_for_check(Some("the health listener"));
+        node.signal_workers("CONT");
+        node.wait_for_check(None);
+
+        node.signal_workers("USR1");
+        node.wait_for_check(Some("has closed its listeners"));
+    });
+}
+
+#[test]
+fn two_programs_on_the_vip_are_both_checked_unless_one_is_chosen() {
+    on_node(|node| {
+        let mut redirector = Node { directory: tempfile::tempdir().unwrap(), balancer: None };
+        redirector.start_nginx("server { listen 80; return 301 https://$host; }");
+        node.start_haproxy("listen web\n bind :443 ssl crt ROOT/site.pem\n server a 127.0.0.1:1");
+
+        let (_, file) = node.init(LAN);
+        node.assert_has(
+            &file,
+            &["nginx-port", "nginx-process", "haproxy-port", "haproxy-process", "ROOT/conf/**/*"],
+        );
+        node.configure(&file);
+        node.wait_for_status("nginx is checked too");
+
+        assert!(!node.init(&format!("{LAN} --balancer haproxy")).1.contains("nginx"));
+    });
+}
+
+#[test]
+fn the_status_names_the_files_that_the_daemon_cannot_see() {
+    on_node(|node| {
+        node.start_nginx("server { listen 80; return 200; }");
+        let (_, file) = node.init(LAN);
+
+        node.configure(&format!(
+            "{}files = ['/etc/absent/*']",
+            file.split_once("files = [").unwrap().0
+        ));
+        node.wait_for_status("`consistency.files` matches no file");
+
+        node.shell("ln -s /home/absent/site.conf /run/site.conf; echo 'include /run/site.conf;' >>ROOT/sites/shop.conf");
+        node.configure(&file);
+        node.wait_for_status("sandbox hides /home/absent/site.conf");
     });
 }

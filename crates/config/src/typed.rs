@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use vipward_core::{
     AddressId, CheckEffect, ClaimMode, Digest, DrillKind, Fencing, GroupId, NodeId, OnIsolation,
     OnStop, Priority, Timing,
 };
+use vipward_manifest::{Locator, Patterns};
 use vipward_sys::http::HttpTarget;
 
 use super::lvs::LvsService;
@@ -387,8 +388,8 @@ pub struct Consistency {
     pub commands: Vec<Vec<String>>,
     /// The packages whose versions are compared.
     pub packages: Vec<String>,
-    /// The load balancer's PID file. Changes made after the load balancer last loaded its files count as not applied.
-    pub pid_file: Option<PathBuf>,
+    /// How to find the load balancer. Changes made after it last loaded its files count as not applied.
+    pub applied: Option<Locator>,
     /// Whether a quarantined node may become master when no other node is available.
     pub last_resort: bool,
     /// How a node repairs drift.
@@ -396,6 +397,26 @@ pub struct Consistency {
 }
 
 impl Consistency {
+    /// The compiled patterns of `files`.
+    #[must_use]
+    pub fn patterns(&self) -> Patterns {
+        Patterns::parse(&self.files)
+            .unwrap_or_default()
+            .with_links(Locator::links(self.applied.as_ref()))
+    }
+
+    /// The load balancer's pid file, if `applied` names one.
+    #[must_use]
+    pub fn pid_file(&self) -> Option<&Path> {
+        self.applied.as_ref()?.pid_file()
+    }
+
+    /// The mount of the load balancer's container, if `applied` names one.
+    #[must_use]
+    pub fn container_mount(&self) -> Option<&Path> {
+        self.applied.as_ref()?.mount()
+    }
+
     /// Adds the file that defines the LVS table to the compared files.
     pub(super) fn with_table_of(mut self, lvs: Option<&Lvs>) -> Self {
         let file = lvs.and_then(|lvs| lvs.file.as_ref()).map(|file| file.display().to_string());

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use vipward_sys::procfs::{Process, text};
+
 use crate::Balancer;
-use crate::process::{all_stats, text};
 
 /// For each thread ID of the load balancer's current worker, how often the thread has waited for its next event.
 pub type Activity = BTreeMap<u32, u64>;
@@ -14,9 +15,9 @@ impl Balancer {
     /// hidden, has exited, is stopped, or is blocked in the kernel. Blocks.
     #[must_use]
     pub fn activity(&self) -> Option<Activity> {
-        let is_own = |pid, parent| pid == self.pid || parent == self.pid;
-        let worker =
-            all_stats().iter().find(|it| is_own(it.pid, it.ppid) && it.comm == self.name)?.pid;
+        let workers = Process::read(self.pid)?.workers();
+        let newest = workers.iter().max_by_key(|worker| (worker.started, worker.pid));
+        let worker = newest.map_or(self.pid, |worker| worker.pid);
 
         let mut waits = Activity::new();
         for thread in fs::read_dir(format!("/proc/{worker}/task")).ok()?.flatten() {

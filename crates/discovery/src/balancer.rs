@@ -4,9 +4,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::process::{self, Process};
+use vipward_manifest::{Locator, MainProcess};
+use vipward_sys::procfs::{self, Process};
+
 use crate::reader::Reader;
-use crate::{Files, Listener, Proxy, haproxy, nginx, sockets};
+use crate::view::View;
+use crate::{Container, Files, Listener, Proxy, haproxy, nginx, process, sockets};
 
 /// A running instance of nginx, one of its derivatives, or HAProxy. Names and paths are untrusted text.
 #[derive(Clone, Debug)]
@@ -21,7 +24,9 @@ pub struct Balancer {
     pub uid: u32,
     /// The main process's group ID.
     pub gid: u32,
-    /// The path of the executable.
+    /// The container, if the load balancer is in one.
+    pub container: Option<Container>,
+    /// The path of the executable; `None` in a container, whose programs must never run on the host.
     pub program: Option<PathBuf>,
     /// The arguments with which `program` tests this instance's configuration.
     pub test_arguments: Vec<String>,
@@ -31,7 +36,7 @@ pub struct Balancer {
     pub pid_file: Option<PathBuf>,
     /// The file that reports a rejected reload; `None` for stderr or syslog.
     pub error_log: Option<PathBuf>,
-    /// The open TCP and UDP sockets, ordered by port.
+    /// The open TCP and UDP sockets in the host's network, ordered by port.
     pub listeners: Vec<Listener>,
     /// Whether the address of a listener contains a variable whose value is unknown.
     pub has_unresolved_address: bool,
@@ -42,65 +47,79 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    pub(crate) fn describe(process: &Process) -> Self {
-        let mut reader = Reader::default();
-        let program = process.program();
-        match process.proxy {
-            Proxy::Nginx => nginx::read(process, program.as_deref(), &mut reader),
-            Proxy::Haproxy => haproxy::read(process, &mut reader),
+    pub(crate) fn describe(main: &MainProcess, mut container: Option<Container>) -> Self {
+        let mut reader = Reader::new(View(main.mounts.clone()));
+        let (process, program) = (&main.process, process::program(main));
+        match main.proxy {
+            Proxy::Nginx => nginx::read(main, program.as_deref(), &mut reader),
+            Proxy::Haproxy => haproxy::read(main, &mut reader),
         }
 
-        let listeners = sockets::listeners(process, &reader.declared).unwrap_or_else(|error| {
+        let mut listeners = sockets::listeners(main, &reader.declared).unwrap_or_else(|error| {
             reader.report(format!("cannot read the kernel's sockets: {error}"));
             Vec::new()
         });
 
+        if let Some(container) = container.as_mut().filter(|container| container.has_own_network) {
+            container.listeners = std::mem::take(&mut listeners);
+        }
+
         if let Some(path) = &reader.pid_file {
             reader.files.add_written(path);
         }
-        let pid_file = reader.pid_file.filter(|path| match process::read_pid_file(path) {
-            Ok(pid) => pid == Some(process.pid),
+        let pid_file = reader.pid_file.filter(|_| container.is_none());
+        let pid_file = pid_file.filter(|path| match procfs::read_pid_file(path) {
+            Ok(pids) => pids.first() == Some(&process.pid),
             Err(error) => error.kind() == ErrorKind::PermissionDenied,
         });
 
         Self {
-            proxy: process.proxy,
+            proxy: main.proxy,
             name: process.name.clone(),
             pid: process.pid,
-            uid: process.uid,
-            gid: process.gid,
+            uid: main.uid,
+            gid: main.gid,
+            container,
             program,
             test_arguments: reader.test_arguments,
             reloads_on_signal: reader.has_master,
             pid_file,
-            error_log: reader.error_log,
+            error_log: reader.error_log.and_then(|path| reader.view.locate(&path)),
             listeners,
             has_unresolved_address: reader.has_unresolved_address,
-            files: reader.files,
+            files: reader.view.translate(reader.files),
             unknown: reader.unknown,
         }
     }
 
-    /// The load balancer's own systemd service. Blocks.
+    /// How to find this load balancer again after a restart.
+    #[must_use]
+    pub fn locator(&self) -> Option<Locator> {
+        let mount = || {
+            Some(
+                self.container
+                    .as_ref()?
+                    .mounts
+                    .containing(self.files.main.as_ref()?)?
+                    .source
+                    .clone(),
+            )
+        };
+        Locator::new(self.pid_file.clone(), mount())
+    }
+
+    /// The systemd service of the load balancer, or of the process that supervises its container. Blocks.
     #[must_use]
     pub fn unit(&self) -> Option<String> {
-        let groups = std::fs::read_to_string(format!("/proc/{}/cgroup", self.pid)).ok()?;
-        let unit = system_service(&groups)?;
+        let pid = if self.container.is_some() { Process::read(self.pid)?.parent } else { self.pid };
+        let unit = procfs::service(pid)?;
 
         // A manually started process stays in the unit of its parent, such as cron.service.
         let is_main_process = || {
-            let arguments = ["show", "--property=MainPID", "--value", "--", unit];
+            let arguments = ["show", "--property=MainPID", "--value", "--", &unit];
             let output = Command::new("systemctl").args(arguments).output();
-            output.is_ok_and(|it| it.stdout.trim_ascii() == self.pid.to_string().as_bytes())
+            output.is_ok_and(|output| output.stdout.trim_ascii() == pid.to_string().as_bytes())
         };
-        (process::family(unit).is_some() || is_main_process()).then(|| unit.to_owned())
+        (Proxy::suggested_by(&unit).is_some() || is_main_process()).then_some(unit)
     }
-}
-
-/// The system service in the text of `/proc/PID/cgroup`.
-pub(crate) fn system_service(groups: &str) -> Option<&str> {
-    let is_valid = |it: char| it.is_ascii_alphanumeric() || ":-_.@\\".contains(it);
-    let system = groups.lines().filter(|line| !line.contains("/user.slice/"));
-    let mut names = system.filter_map(|line| line.rsplit('/').next());
-    names.find(|name| name.ends_with(".service") && name.chars().all(is_valid))
 }

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
+use vipward_sys::file::Links;
 
 /// The rules of glob(3), which nginx uses.
 pub(crate) const SHELL_RULES: MatchOptions = MatchOptions {
@@ -13,19 +14,24 @@ pub(crate) const SHELL_RULES: MatchOptions = MatchOptions {
     require_literal_leading_dot: true,
 };
 
-/// Absolute paths as the configuration spells them, so symbolic links are not resolved.
+/// Absolute paths as the configuration spells them, so symbolic links are not resolved. For a container, these are the
+/// resolved paths on the host.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Files {
     /// The first configuration file.
     pub main: Option<PathBuf>,
     /// The files that a reload parses, including maps, lists, scripts and HAProxy's error pages.
     pub parsed: BTreeSet<PathBuf>,
+    /// The files that a reload would parse, but that this process cannot find.
+    pub missing: BTreeSet<PathBuf>,
     /// The shell patterns that select parsed files.
     pub includes: BTreeSet<String>,
     /// The certificates and keys that a reload loads, and directories of them.
     pub certificates: BTreeSet<PathBuf>,
     /// The node's own certificates and keys among them, which it may renew independently of its peers.
     pub server_certificates: BTreeSet<PathBuf>,
+    /// The directories of server certificates that cannot be listed, as the configuration spells them.
+    pub unlisted_certificates: BTreeSet<PathBuf>,
     /// The CA certificates and revocation lists among them that verify backends.
     pub backend_trust: BTreeSet<PathBuf>,
     /// The CA certificates and revocation lists among them that decide which clients may connect.
@@ -36,6 +42,12 @@ pub struct Files {
     pub written: BTreeSet<String>,
     /// The directories of caches, temporary files and state.
     pub written_directories: BTreeSet<PathBuf>,
+    /// The input files and patterns that exist only in the container, with their paths there.
+    pub unmounted: BTreeSet<PathBuf>,
+    /// The host's directory that a container mounts as its configuration directory.
+    pub mounted_directory: Option<PathBuf>,
+    /// Whether links among these files may be followed.
+    pub links: Links,
 }
 
 impl Files {
@@ -54,6 +66,11 @@ impl Files {
                 || path.canonicalize().is_ok_and(|resolved| is_loaded(&resolved))
                 || includes.iter().any(|pattern| pattern.matches_path_with(path, SHELL_RULES))
         }
+    }
+
+    /// The directories in which the patterns of `includes` start.
+    pub fn included_directories(&self) -> impl Iterator<Item = PathBuf> {
+        self.includes.iter().map(|pattern| split_pattern(pattern).0)
     }
 
     /// Whether the load balancer writes to `path`.
@@ -94,6 +111,14 @@ pub(crate) fn matches_any(patterns: &BTreeSet<String>, path: &Path) -> bool {
         .iter()
         .flat_map(|it| Pattern::new(it))
         .any(|it| it.matches_path_with(path, SHELL_RULES))
+}
+
+/// Splits a shell pattern in front of its first component with a wildcard.
+pub(crate) fn split_pattern(pattern: &str) -> (PathBuf, PathBuf) {
+    let names = || Path::new(pattern).iter();
+    let fixed =
+        names().take_while(|name| !name.to_string_lossy().contains(['*', '?', '['])).count();
+    (names().take(fixed).collect(), names().skip(fixed).collect())
 }
 
 /// Joins two paths, and removes `.` and `..`, which the patterns of `[consistency]` must not contain.

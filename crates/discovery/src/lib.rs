@@ -10,6 +10,7 @@
 
 mod activity;
 mod balancer;
+mod container;
 mod files;
 mod haproxy;
 mod listener;
@@ -22,19 +23,21 @@ mod sockets;
 #[cfg(test)]
 mod tests;
 mod unit_environment;
+mod view;
 
-use std::path::Path;
 use std::sync::{Arc, LazyLock, mpsc};
 use std::time::Duration;
 
 pub use activity::Activity;
 pub use balancer::Balancer;
+pub use container::{Container, Engine};
 pub use files::{Files, is_private};
 pub use listener::{Frontend, HEALTH_LISTENER, Listener, Protocol, Purpose, Site};
 pub use non_configuration::NonConfiguration;
-pub use reader::read_regular_file;
 pub use recommendation::exclusions;
 pub use vipward_manifest::Proxy;
+use vipward_manifest::{Locator, MainProcess};
+use vipward_sys::procfs;
 
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// Limits the threads that a hanging file system can accumulate.
@@ -46,7 +49,7 @@ static THREADS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 /// The load balancers of this host.
 #[derive(Clone, Debug, Default)]
 pub struct Discovery {
-    /// The instances in this host's namespaces: first those that root runs, and among them the newest first.
+    /// The instances on this host and in its containers: first those that root started, and among them the newest first.
     pub balancers: Vec<Balancer>,
     /// Why there may be further instances, which cannot be described.
     pub unknown: Vec<String>,
@@ -73,24 +76,31 @@ impl Discovery {
         })
     }
 
-    /// The instance whose main process `pid_file` names.
+    /// The instance that `locator` names. Blocks.
     #[must_use]
-    pub fn by_pid_file(&self, pid_file: &Path) -> Option<&Balancer> {
-        let pid = process::read_pid_file(pid_file).ok()??;
+    pub fn find(&self, locator: &Locator) -> Option<&Balancer> {
+        let pid = locator.find()?.pid;
         self.balancers.iter().find(|it| it.pid == pid)
     }
 
     fn examine() -> Self {
         let mut found = Self::default();
-        if !Path::new("/proc/1/stat").exists() {
+        if procfs::is_hidden(1) {
             found.unknown.push("/proc hides the processes of other users".to_owned());
         }
 
-        for process in process::main_processes() {
-            if process.is_in_container() {
-                found.unknown.push(format!("{} is running in a container", process.proxy.name()));
+        for main in MainProcess::all() {
+            let container = Container::of(&main);
+
+            // Without an engine that publishes ports, a separate network is like a different machine.
+            let has_engine = container.as_ref().is_some_and(|container| container.engine.is_some());
+            if main.is_nested || process::has_own_network(&main) && !has_engine {
+                found.unknown.push(format!(
+                    "{} is running in an unknown kind of container",
+                    main.proxy.name()
+                ));
             } else {
-                found.balancers.push(Balancer::describe(&process));
+                found.balancers.push(Balancer::describe(&main, container));
             }
         }
 

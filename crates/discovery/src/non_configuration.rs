@@ -1,11 +1,11 @@
 //! Finds the server certificates and program binaries that the patterns of `[consistency]` select.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use vipward_manifest::Patterns;
+use vipward_sys::file::Links;
 
 use crate::Files;
 
@@ -36,7 +36,7 @@ impl Files {
             if let Some(loaded) = file_and_directory.find(|path| certificates.contains(&real(path)))
             {
                 found.certificates.insert(loaded.to_owned());
-            } else if is_binary(&path) {
+            } else if is_binary(&path, self.links) {
                 found.binaries.insert(path);
             }
         }
@@ -49,9 +49,9 @@ fn real(path: &Path) -> PathBuf {
 }
 
 /// A pipe or a device is not opened, because that could block.
-fn is_binary(path: &Path) -> bool {
+fn is_binary(path: &Path, links: Links) -> bool {
     let mut magic = [0; ELF_MAGIC.len()];
     path.is_file()
-        && File::open(path).and_then(|mut file| file.read_exact(&mut magic)).is_ok()
+        && links.open(path).and_then(|mut file| file.read_exact(&mut magic)).is_ok()
         && magic == ELF_MAGIC
 }

@@ -7,10 +7,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use vipward_manifest::printable;
+use vipward_sys::file::read_regular;
 
 use crate::Files;
-use crate::files::SHELL_RULES;
 use crate::listener::Declared;
+use crate::view::View;
 
 /// A file counts towards both limits each time that it is included.
 const MAX_FILES: usize = 50_000;
@@ -20,6 +21,7 @@ const MAX_REPORTS: usize = 10;
 /// What has been learned from a load balancer's arguments and configuration.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
+    pub(crate) view: View,
     pub(crate) files: Files,
     pub(crate) declared: Vec<Declared>,
     pub(crate) pid_file: Option<PathBuf>,
@@ -33,6 +35,10 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    pub(crate) fn new(view: View) -> Self {
+        Self { view, ..Self::default() }
+    }
+
     /// Records a parsed file, and returns its text.
     pub(crate) fn read(&mut self, path: &Path) -> Option<String> {
         if self.is_exhausted() {
@@ -40,13 +46,17 @@ impl Reader {
         }
         self.files_read += 1;
 
-        let text = read_regular_file(path);
-        if !text.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
+        let located = self.view.locate(path);
+        let text = located.as_ref().map(|path| read_regular(path, self.view.links()));
+        if matches!(&text, Some(Err(error)) if error.kind() == io::ErrorKind::NotFound) {
+            self.files.missing.insert(path.to_owned());
+        } else {
             self.files.main.get_or_insert_with(|| path.to_owned());
             self.files.parsed.insert(path.to_owned());
         }
 
-        let text = text.map_err(|error| self.report_unreadable(path, &error)).ok()?;
+        let (text, located) = text.zip(located)?;
+        let text = text.map_err(|error| self.report_unreadable(&located, &error)).ok()?;
         self.bytes_read += text.len();
         Some(text)
     }
@@ -62,17 +72,19 @@ impl Reader {
         characters.dedup_by(|next, previous| (*previous, *next) == ('*', '*'));
         let pattern = String::from_iter(characters);
 
-        // The crate's own filter for hidden files panics at a name that is not UTF-8.
-        let (Ok(matches), Ok(filter)) = (glob::glob(&pattern), glob::Pattern::new(&pattern)) else {
+        if glob::Pattern::new(&pattern).is_err() {
             self.report(format!("cannot interpret the pattern {pattern}"));
             return Vec::new();
-        };
-        self.files.includes.insert(pattern);
+        }
 
-        let readable = matches.filter_map(|found| {
-            found.map_err(|it| self.report_unreadable(it.path(), it.error())).ok()
-        });
-        readable.filter(|it| filter.matches_path_with(it, SHELL_RULES)).take(MAX_FILES).collect()
+        let mut unreadable = Vec::new();
+        let matches = self.view.expand(&pattern, |path, error| unreadable.push((path, error)));
+        for (path, error) in unreadable {
+            self.report_unreadable(&path, &error);
+        }
+
+        self.files.includes.insert(pattern);
+        matches
     }
 
     /// Records why the description is incomplete.
@@ -104,12 +116,4 @@ impl Reader {
         }
         is_exhausted
     }
-}
-
-/// Reads a file of limited size. A pipe or a device is not opened, because that could block.
-pub fn read_regular_file(path: &Path) -> io::Result<String> {
-    if !path.metadata()?.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-    Ok(String::from_utf8_lossy(&vipward_sys::file::read(path)?).into_owned())
 }

@@ -13,10 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use vipward_manifest::{Patterns, Recommendation, literal_pattern};
+use vipward_sys::file::Links;
 use walkdir::WalkDir;
 
 use crate::files::matches_any;
-use crate::{Files, Proxy, is_private, process};
+use crate::{Files, Proxy, is_private};
 
 /// Limits on the search for subdirectories.
 const MAX_ENTRIES: usize = 5_000;
@@ -33,7 +34,11 @@ impl Files {
     /// The patterns that compare these files; `None` if no file is known. Blocks.
     #[must_use]
     pub fn recommendation(&self, proxy: Proxy) -> Option<Recommendation> {
-        let root = self.main.as_ref()?.parent().filter(|it| is_dedicated(it));
+        let main = self.main.as_ref()?;
+        let root = match self.links {
+            Links::Follow => main.parent().filter(|directory| is_dedicated(directory)),
+            Links::Refuse => self.mounted_directory.as_deref(),
+        };
         let mut patterns = match root {
             Some(root) => self.compare_directory(proxy, root),
             None => Recommendation::without_files(),
@@ -92,8 +97,9 @@ impl Files {
 
     /// Excludes the server certificates and binaries that do not have the usual names.
     fn exclude_non_configuration(&self, patterns: &mut Recommendation) {
-        let found =
-            self.non_configuration(&Patterns::parse(&patterns.patterns()).unwrap_or_default());
+        let found = self.non_configuration(
+            &Patterns::parse(&patterns.patterns()).unwrap_or_default().with_links(self.links),
+        );
 
         patterns.keys.extend(exclusions(&found.certificates));
         patterns.binaries.extend(exclusions(&found.binaries));
@@ -221,8 +227,8 @@ fn by_directory<'a>(files: impl Iterator<Item = &'a PathBuf>) -> impl Iterator<I
 }
 
 /// Whether a directory belongs to the load balancer, unlike `/etc` or a home directory.
-fn is_dedicated(directory: &Path) -> bool {
-    let is_named = process::family(&directory.to_string_lossy()).is_some();
+pub(crate) fn is_dedicated(directory: &Path) -> bool {
+    let is_named = Proxy::suggested_by(&directory.to_string_lossy()).is_some();
     is_named || directory.ends_with("conf")
 }
 

@@ -5,10 +5,11 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::net::SocketAddr;
 
+use vipward_manifest::MainProcess;
+use vipward_sys::procfs;
 use vipward_sys::tcp_table::{self, TcpState};
 
 use crate::listener::Declared;
-use crate::process::Process;
 use crate::{Frontend, Listener, Protocol, Proxy};
 
 /// How many descriptors of a process are examined. Listeners are opened before any connection.
@@ -17,12 +18,12 @@ const MAX_SITES: usize = 256;
 const INODE_COLUMN: usize = 9;
 
 /// The process's listeners. If its descriptors are hidden, these are the open sockets that it declares.
-pub(crate) fn listeners(process: &Process, declared: &[Declared]) -> io::Result<Vec<Listener>> {
-    let owned = socket_inodes(process);
+pub(crate) fn listeners(main: &MainProcess, declared: &[Declared]) -> io::Result<Vec<Listener>> {
+    let owned = socket_inodes(main);
 
     let mut listeners = Vec::new();
     for (table, is_udp) in [("tcp", false), ("tcp6", false), ("udp", true), ("udp6", true)] {
-        for address in addresses(table, is_udp, owned.as_ref())? {
+        for address in addresses(main.process.pid, table, is_udp, owned.as_ref())? {
             // An undeclared UDP socket is a client of DNS or syslog.
             let undeclared = (owned.is_some() && !is_udp).then(Frontend::default);
             let frontend = frontend(address, is_udp, declared).or(undeclared);
@@ -32,6 +33,20 @@ pub(crate) fn listeners(process: &Process, declared: &[Declared]) -> io::Result<
 
     listeners.sort_by_key(|it| it.address.port());
     Ok(listeners)
+}
+
+/// The address at which a connection from `client` has arrived in the network of the process `pid`. The client's IP address
+/// may have been masqueraded.
+pub(crate) fn destination_of(pid: i32, client: SocketAddr) -> Option<SocketAddr> {
+    let tables =
+        ["net/tcp", "net/tcp6"].into_iter().flat_map(|table| File::open(procfs::path(pid, table)));
+    let sockets =
+        tables.flat_map(|table| tcp_table::parse(BufReader::new(table)).map_while(Result::ok));
+
+    let candidates = sockets.filter(|socket| {
+        socket.remote.port() == client.port() && socket.state != TcpState::TimeWait
+    });
+    candidates.min_by_key(|socket| socket.remote.ip() != client.ip()).map(|socket| socket.local)
 }
 
 /// Merges the directives for one socket. nginx has one for each server, and any of them can enable TLS.
@@ -59,12 +74,13 @@ fn frontend(address: SocketAddr, is_udp: bool, declared: &[Declared]) -> Option<
 
 /// The listening addresses in one of the kernel's tables, restricted to `inodes` if they are known.
 fn addresses(
+    pid: i32,
     table: &str,
     is_udp: bool,
     inodes: Option<&BTreeSet<u64>>,
 ) -> io::Result<BTreeSet<SocketAddr>> {
     let mut addresses = BTreeSet::new();
-    let file = match File::open(format!("/proc/self/net/{table}")) {
+    let file = match File::open(procfs::path(pid, &format!("net/{table}"))) {
         Err(_) if table.ends_with('6') => return Ok(addresses), // IPv6 is disabled.
         file => file?,
     };
@@ -85,12 +101,12 @@ fn addresses(
 }
 
 /// Returns `None` if this user may not read the descriptors.
-fn socket_inodes(process: &Process) -> Option<BTreeSet<u64>> {
+fn socket_inodes(main: &MainProcess) -> Option<BTreeSet<u64>> {
     // The master of nginx has all listeners, whereas that of HAProxy has none.
-    let workers = process.children.iter().filter(|_| process.proxy == Proxy::Haproxy);
+    let workers = if main.proxy == Proxy::Haproxy { main.process.workers() } else { Vec::new() };
 
     let mut inodes = BTreeSet::new();
-    for pid in workers.chain([&process.pid]) {
+    for pid in workers.iter().chain([&main.process]).map(|process| process.pid) {
         for entry in fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().take(MAX_DESCRIPTORS) {
             let target = match fs::read_link(entry.path()) {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return None,

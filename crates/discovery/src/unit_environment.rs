@@ -7,16 +7,14 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use crate::balancer::system_service;
-use crate::process::text;
-use crate::reader::read_regular_file;
+use vipward_sys::file::{Links, read_regular};
+use vipward_sys::procfs;
 
 /// The variables that the process's service defines, except those in unreadable files. Blocks.
 pub(crate) fn read(pid: i32) -> BTreeMap<String, String> {
-    let groups = text(pid, "cgroup");
-    let Some(unit) = system_service(&groups) else { return BTreeMap::new() };
+    let Some(unit) = procfs::service(pid) else { return BTreeMap::new() };
 
-    let arguments = ["show", "--property=Environment,EnvironmentFiles", "--", unit];
+    let arguments = ["show", "--property=Environment,EnvironmentFiles", "--", &unit];
     let output = Command::new("systemctl").args(arguments).output();
     output.map(|it| from_properties(&String::from_utf8_lossy(&it.stdout))).unwrap_or_default()
 }
@@ -31,7 +29,7 @@ pub(crate) fn from_properties(properties: &str) -> BTreeMap<String, String> {
     }
 
     for (path, _) in values("EnvironmentFiles=").filter_map(|it| it.rsplit_once(" (")) {
-        let text = read_regular_file(path.as_ref()).unwrap_or_default();
+        let text = read_regular(path.as_ref(), Links::Follow).unwrap_or_default();
         variables.extend(text.lines().filter_map(assignment));
     }
     variables

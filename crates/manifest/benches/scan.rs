@@ -64,7 +64,7 @@ fn settings(directory: &Path, rules: usize) -> Settings {
         files: vec![format!("{}/**/*", directory.display())],
         ignore: rule[..rules].iter().map(|&rule| rule.to_owned()).collect(),
         digest_only: Vec::new(),
-        pid_file: None,
+        applied: None,
         variables: Variables { node: "lb-a".to_owned(), links: vec!["10.0.1.10".parse().unwrap()] },
     };
     Settings::parse(&wanted).unwrap()

@@ -8,6 +8,9 @@
 //! - HAProxy: the newest worker if there is a master process, otherwise the process itself.
 //! - Other programs: the process itself. A reload that starts no process is not detected.
 //!
+//! A container keeps the old version of a mounted file that was replaced. A file that no mount shows to the container is
+//! therefore loaded only when the container starts.
+//!
 //! Only the first scan after a load depends on the clock: a file counts as unapplied if its inode changed after the
 //! load. Later scans compare contents with those remembered for that load, also across restarts of the daemon, so
 //! setting the clock, touching a file or restoring its content is not a change. `docs/consistency.md` has more limits.
@@ -23,30 +26,23 @@
 //! than the last reload counts as not loaded, even if its content is unchanged. A jump of the system clock can hide a
 //! change. A change within 10 ms of a reload is missed.
 
-use std::fs;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
+use vipward_sys::procfs::{self, Process};
 
-use crate::Hash;
+use crate::main_process::MASTER_TITLE;
+use crate::{Hash, Locator, Proxy};
 
-/// The number of bytes read from a pid file.
-const MAX_PID_FILE_SIZE: u64 = 64;
-/// The number of bytes read from a file in `/proc`.
-const MAX_PROC_FILE_SIZE: u64 = 1 << 20;
-/// A pid file that is named after one of these programs must name a process of a load balancer.
-const KNOWN_BALANCERS: [&str; 2] = ["nginx", "haproxy"];
-
-/// The state of the load balancer that a pid file names.
+/// The state of the load balancer that `consistency.applied` names.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum BalancerState {
     /// The load balancer is not running, so no file is unapplied. Contains the explanation.
     Nothing(String),
     /// The load balancer is running with the files as they were at this load.
-    Since(Load),
+    Since(Instance),
     /// It is running, but `/proc` hides it. That says nothing about its files, so only their contents are compared.
     Hidden,
     /// The state could not be determined. Contains the reason.
@@ -55,14 +51,20 @@ pub(crate) enum BalancerState {
 
 /// A start or reload of the load balancer. Loads are identified by processes, not by wall-clock time.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Load {
-    /// The ID of the process in the pid file.
+pub struct Load {
+    /// The ID of the main process.
     balancer: i32,
     /// Ticks from the machine's start to that of the process that loaded the files.
     started: u64,
 }
 
 impl Load {
+    /// The last load of the load balancer with this main process. Blocks.
+    #[must_use]
+    pub fn latest(pid: i32) -> Option<Self> {
+        Some(Instance::of(Process::read(pid)?).load())
+    }
+
     /// Whether both are loads of the same load balancer process.
     pub(crate) fn is_of_same_process(self, other: Self) -> bool {
         self.balancer == other.balancer
@@ -75,69 +77,125 @@ impl Load {
     }
 
     /// The earliest wall-clock time that is certainly after the load.
-    pub(crate) fn over_by(self) -> SystemTime {
-        let tick = 1_000_000_000 / rustix::param::clock_ticks_per_second().max(1);
-        // The start time is truncated to ticks, so use the end of that tick.
-        let started = Duration::from_nanos((self.started + 1).saturating_mul(tick));
-        let uptime = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-        let ago = Duration::try_from(uptime).unwrap_or_default().saturating_sub(started);
+    #[must_use]
+    pub fn over_by(self) -> SystemTime {
+        let ago = procfs::age(self.started);
         #[allow(clippy::disallowed_methods, reason = "a file's time is wall time")]
         let now = SystemTime::now();
         now.checked_sub(ago).unwrap_or(SystemTime::UNIX_EPOCH)
     }
 }
 
-/// Determines the state of the load balancer that this pid file names.
-pub(crate) fn running(pid_file: &Path) -> BalancerState {
-    let shown = pid_file.display();
-    let text = match read(pid_file, MAX_PID_FILE_SIZE) {
-        // `nginx -t` creates an empty file if Nginx is not running.
-        Ok(text) if text.is_empty() => {
-            let sentence =
-                format!("pid file {shown} is empty, so the load balancer may not be running");
-            return BalancerState::Nothing(sentence);
+/// A running load balancer.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Instance {
+    pub(crate) main: Process,
+    /// The worker whose start marks the last load.
+    worker: Option<Process>,
+}
+
+impl Instance {
+    fn of(main: Process) -> Self {
+        let worker = if main.title().contains(MASTER_TITLE) {
+            main.workers()
+                .into_iter()
+                .filter(is_current_nginx_worker)
+                .min_by_key(|worker| worker.started)
+        } else if Proxy::suggested_by(&main.name) == Some(Proxy::Haproxy) {
+            main.workers().into_iter().max_by_key(|worker| worker.started)
+        } else {
+            None
+        };
+        Self { main, worker }
+    }
+
+    /// The current state, unless the main process has exited. While nginx's oldest worker stays, no other is read.
+    fn refreshed(&self) -> Option<Self> {
+        let is_unchanged = |worker: &Process| {
+            Process::read(worker.pid).as_ref() == Some(worker) && is_current_nginx_worker(worker)
+        };
+        if self.worker.as_ref().is_some_and(is_unchanged) {
+            return Some(self.clone());
         }
-        Ok(text) => text,
+        self.main.is_running().then(|| Self::of(self.main.clone()))
+    }
+
+    pub(crate) fn load(&self) -> Load {
+        Load { started: self.worker.as_ref().unwrap_or(&self.main).started, ..self.start() }
+    }
+
+    pub(crate) fn start(&self) -> Load {
+        Load { balancer: self.main.pid, started: self.main.started }
+    }
+}
+
+fn is_current_nginx_worker(process: &Process) -> bool {
+    let title = process.title();
+    title.contains(": worker process") && !title.contains("shutting down")
+}
+
+/// Determines the state of the load balancer. While the `known` instance is running, `/proc` is not searched.
+pub(crate) fn running(locator: &Locator, known: Option<&Instance>) -> BalancerState {
+    let mount = match locator {
+        Locator::PidFile(path) => return by_pid_file(path, known),
+        Locator::Container { mount } => mount.display(),
+    };
+
+    match known.and_then(Instance::refreshed).or_else(|| locator.find().map(Instance::of)) {
+        Some(instance) => BalancerState::Since(instance),
+        None if procfs::is_hidden(1) => BalancerState::Hidden,
+        None => BalancerState::Nothing(format!("no running nginx or HAProxy has {mount} mounted")),
+    }
+}
+
+fn by_pid_file(pid_file: &Path, known: Option<&Instance>) -> BalancerState {
+    let shown = pid_file.display();
+    let stopped = |evidence: String| {
+        BalancerState::Nothing(format!("{evidence}, so the load balancer may not be running"))
+    };
+
+    let pid = match procfs::read_pid_file(pid_file).as_deref() {
+        Ok([pid, ..]) => *pid,
+        // `nginx -t` creates an empty file if Nginx is not running.
+        Ok([]) => return stopped(format!("pid file {shown} is empty")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let sentence =
-                format!("there is no pid file {shown}, so the load balancer may not be running");
-            return BalancerState::Nothing(sentence);
+            return stopped(format!("there is no pid file {shown}"));
         }
         Err(error) => {
             return BalancerState::Unknown(format!("the pid file could not be read: {error}"));
         }
     };
+    if let Some(instance) =
+        known.filter(|known| known.main.pid == pid).and_then(Instance::refreshed)
+    {
+        return BalancerState::Since(instance);
+    }
 
-    let number: Option<i32> = text.lines().next().and_then(|line| line.trim().parse().ok());
-    let Some(pid) = number.filter(|&number| number > 0).and_then(Pid::from_raw) else {
-        return BalancerState::Unknown("there is no process id in the pid file".to_owned());
-    };
-
-    let number = pid.as_raw_nonzero();
-    match look(pid) {
-        ProcessLookup::Alive(process) if !process.fits(pid_file) => {
-            BalancerState::Nothing(format!(
-                "pid file {shown} names process {number} ({}), which is not the load balancer. The file is stale, or was \
-             written in a container: run the container in the host's PID namespace, or remove `applied`",
-                process.name.escape_debug()
-            ))
+    match Process::read(pid) {
+        Some(process) if may_have_written(&process, pid_file) => {
+            BalancerState::Since(Instance::of(process))
         }
-        ProcessLookup::Alive(process) => {
-            let started = process.loaded().unwrap_or(process.started);
-            BalancerState::Since(Load { balancer: number.get(), started })
-        }
-        ProcessLookup::Ended => BalancerState::Nothing(format!(
-            "process {number} of pid file {shown} has exited, so the load balancer may not be running"
+        Some(process) => BalancerState::Nothing(format!(
+            "pid file {shown} names process {pid} ({}), which is not the load balancer. The file is stale, or was \
+             written in a container, which requires `applied.container_mount` instead",
+            process.name.escape_debug()
         )),
-        ProcessLookup::Hidden => BalancerState::Hidden,
+        None if procfs::is_hidden(pid) => BalancerState::Hidden,
+        None => stopped(format!("process {pid} of pid file {shown} has exited")),
     }
 }
 
-/// When the load balancer of this pid file last loaded its files, if that is known. Blocks.
-#[must_use]
-pub fn last_load(pid_file: &Path) -> Option<SystemTime> {
-    let BalancerState::Since(load) = running(pid_file) else { return None };
-    Some(load.over_by())
+/// A stale pid file, or one from a different PID namespace, names an unrelated process.
+fn may_have_written(process: &Process, pid_file: &Path) -> bool {
+    let (file, title) =
+        (pid_file.file_name().unwrap_or_default().to_string_lossy(), process.title());
+    let is_known = |name: &str| Proxy::suggested_by(name).is_some();
+    if is_known(&process.name) || title.contains(MASTER_TITLE) || file.contains(&process.name) {
+        return true;
+    }
+
+    // The low numbers that a container writes belong to init and to kernel threads, which have no command line.
+    !is_known(&file) && process.pid != 1 && !title.is_empty()
 }
 
 /// The hash of a file's content when the load balancer loaded it, if known.
@@ -173,106 +231,6 @@ pub(crate) fn loaded(
 
     // Touched at about the time of the load, but the same before and after it.
     before.filter(|before| before.content == content).and_then(|before| before.loaded)
-}
-
-/// A process, as reported by `/proc`.
-struct Process {
-    pid: Pid,
-    parent: i32,
-    name: String,
-    /// In ticks since the machine's start.
-    started: u64,
-}
-
-enum ProcessLookup {
-    Alive(Process),
-    Ended,
-    /// The process exists, but `/proc` hides it from this user.
-    Hidden,
-}
-
-fn look(pid: Pid) -> ProcessLookup {
-    let Ok(stat) = about(pid, "stat") else {
-        let there = rustix::process::test_kill_process(pid);
-        return if there == Err(rustix::io::Errno::SRCH) {
-            ProcessLookup::Ended
-        } else {
-            ProcessLookup::Hidden
-        };
-    };
-    Process::parse(pid, &stat).map_or(ProcessLookup::Ended, ProcessLookup::Alive)
-}
-
-impl Process {
-    /// Parses `PID (NAME) STATE PARENT ...`, in which the name may contain any character. Returns `None` for a zombie.
-    fn parse(pid: Pid, stat: &str) -> Option<Self> {
-        let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
-        let mut fields = rest.split_ascii_whitespace();
-        let ended = matches!(fields.next()?, "Z" | "X");
-        let parent = fields.next()?.parse().ok()?;
-        let started = fields.nth(17)?.parse().ok()?;
-        (!ended).then(|| Self { pid, parent, name: name.to_owned(), started })
-    }
-
-    /// Whether this process can be the load balancer that wrote `pid_file`. A stale file, or one from another PID
-    /// namespace, names an unrelated process.
-    fn fits(&self, pid_file: &Path) -> bool {
-        let file = pid_file.file_name().unwrap_or_default().to_string_lossy();
-        let title = about(self.pid, "cmdline").unwrap_or_default();
-        let is_known = |name: &str| KNOWN_BALANCERS.iter().any(|known| name.contains(known));
-        if is_known(&self.name) || title.contains(": master process") || file.contains(&self.name) {
-            return true;
-        }
-        // The low numbers that a container writes belong to init and to kernel threads, which have no command line.
-        !is_known(&file) && !self.pid.is_init() && !title.is_empty()
-    }
-
-    /// The start time of the worker that marks this process's last load of the files.
-    fn loaded(&self) -> Option<u64> {
-        let title = |process: &Self| about(process.pid, "cmdline").unwrap_or_default();
-        if title(self).contains(": master process") {
-            let current = |process: &Self| {
-                let title = title(process);
-                title.contains(": worker process") && !title.contains("shutting down")
-            };
-            return self.children().filter(current).map(|process| process.started).min();
-        }
-        if self.name == "haproxy" {
-            let workers = self.children().filter(|process| process.name == self.name);
-            return workers.map(|process| process.started).max();
-        }
-        None
-    }
-
-    fn children(&self) -> impl Iterator<Item = Self> {
-        let number = self.pid.as_raw_nonzero().get();
-        // Not every kernel provides this list. Without it, examine all processes.
-        let listed = about(self.pid, &format!("task/{number}/children"));
-        let pids: Vec<i32> = match listed {
-            Ok(list) => list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
-            Err(_) => everyone(),
-        };
-        let alive = |pid| match look(Pid::from_raw(pid)?) {
-            ProcessLookup::Alive(process) => Some(process),
-            ProcessLookup::Ended | ProcessLookup::Hidden => None,
-        };
-        pids.into_iter().filter_map(alive).filter(move |process| process.parent == number)
-    }
-}
-
-fn everyone() -> Vec<i32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
-}
-
-fn about(pid: Pid, what: &str) -> io::Result<String> {
-    read(Path::new(&format!("/proc/{}/{what}", pid.as_raw_nonzero())), MAX_PROC_FILE_SIZE)
-}
-
-fn read(path: &Path, most: u64) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    fs::File::open(path)?.take(most).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[cfg(test)]

@@ -59,7 +59,8 @@ pub fn content(
         EntryName::File(path) => {
             let facts = entry.file.as_ref().ok_or(ContentError::Gone)?;
             let mut whole = Vec::new();
-            let read = Reader::new(&settings.rules).read_into(Path::new(path), Some(&mut whole));
+            let read = Reader::new(&settings.rules, settings.files.links)
+                .read_into(Path::new(path), Some(&mut whole));
             match read {
                 Err(ReadError::Gone) if facts.link.is_none() => Err(ContentError::Gone),
                 Err(ReadError::Gone) => {

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use globset::Glob;
 
+use crate::Locator;
+
 /// The names of the backups and copies that editors, configuration management and package managers leave behind.
 const LEFTOVERS: &str = "*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}";
 /// The names of the files of an open editor. A load balancer skips hidden files when it includes a whole directory.
@@ -69,8 +71,8 @@ pub struct Recommendation {
     pub digest_only: Vec<String>,
     /// The regular expressions of the lines that differ between nodes.
     pub ignore: Vec<String>,
-    /// The load balancer's pid file.
-    pub pid_file: Option<PathBuf>,
+    /// How to find the load balancer.
+    pub applied: Option<Locator>,
 }
 
 impl Recommendation {
@@ -78,8 +80,8 @@ impl Recommendation {
     #[must_use]
     pub fn new(proxy: Proxy) -> Self {
         let root = Path::new("/etc").join(proxy.name());
-        let pid_file = Some(format!("/run/{}.pid", proxy.name()).into());
-        Self { pid_file, ..Self::for_directory(&root, proxy.usual_directories()) }
+        let applied = Some(Locator::PidFile(format!("/run/{}.pid", proxy.name()).into()));
+        Self { applied, ..Self::for_directory(&root, proxy.usual_directories()) }
     }
 
     /// The exclusions that apply in every directory.
@@ -135,9 +137,9 @@ impl Recommendation {
             }
         }
 
-        if let Some(path) = &self.pid_file {
-            let path = toml_string(&path.to_string_lossy());
-            let _ = write!(text, "\napplied = {{ pid_file = {path} }}");
+        if let Some(locator) = &self.applied {
+            let path = toml_string(&locator.path().to_string_lossy());
+            let _ = write!(text, "\napplied = {{ {} = {path} }}", locator.key());
         }
         text
     }

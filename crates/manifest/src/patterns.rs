@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use globset::{Glob, GlobBuilder, GlobSet, GlobSetBuilder};
+use vipward_sys::file::Links;
 
 use crate::pull::STAGING_DIR;
 
@@ -30,6 +31,7 @@ pub struct Patterns {
     exempt: Option<Box<Self>>,
     /// Where scans start: the literal prefixes of the patterns, without nested ones.
     roots: Vec<PathBuf>,
+    pub(crate) links: Links,
 }
 
 impl Patterns {
@@ -67,6 +69,12 @@ impl Patterns {
         }
         let patterns = sets.build().map_err(|error| vec![(0, error.to_string())])?;
         if mistakes.is_empty() { Ok(patterns) } else { Err(mistakes) }
+    }
+
+    /// Sets how a scan treats links. A link that is not followed is compared by its target's path.
+    #[must_use]
+    pub fn with_links(self, links: Links) -> Self {
+        Self { links, ..self }
     }
 
     /// Whether the patterns select this path. Files staged by a pull never match.
@@ -202,6 +210,7 @@ impl Sets {
             pruned: set(&self.pruned)?,
             exempt: self.exempt.map(|sets| sets.build().map(Box::new)).transpose()?,
             roots: self.roots,
+            links: Links::Follow,
         })
     }
 }

@@ -7,7 +7,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use memchr::memmem;
-use rustix::fs::{Mode, OFlags};
+use vipward_sys::file::Links;
 
 use crate::Hash;
 use crate::normalise::Rules;
@@ -45,12 +45,13 @@ pub(crate) enum ReadError {
 /// Reads files, one after the other, with one buffer.
 pub(crate) struct Reader {
     rules: Rules,
+    links: Links,
     buffer: Vec<u8>,
 }
 
 impl Reader {
-    pub(crate) fn new(rules: &Rules) -> Self {
-        Self { rules: rules.clone(), buffer: vec![0; CHUNK_SIZE] }
+    pub(crate) fn new(rules: &Rules, links: Links) -> Self {
+        Self { links, rules: rules.clone(), buffer: vec![0; CHUNK_SIZE] }
     }
 
     /// Reads a file. The content is accepted only if no concurrent change was detected.
@@ -81,7 +82,7 @@ impl Reader {
         path: &Path,
         mut whole: Option<&mut Vec<u8>>,
     ) -> Result<Option<Content>, ReadError> {
-        let (mut file, meta) = open(path)?;
+        let (mut file, meta) = open(path, self.links)?;
         if let Some(whole) = &mut whole {
             whole.clear();
         }
@@ -118,9 +119,8 @@ impl Reader {
 
 /// Opens a regular file, and rejects anything else. The path may have been replaced since it was examined, and a
 /// blocking open of a pipe would wait for a writer.
-fn open(path: &Path) -> Result<(File, Meta), ReadError> {
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let file = File::from(rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from)?);
+fn open(path: &Path, links: Links) -> Result<(File, Meta), ReadError> {
+    let file = links.open(path)?;
     let metadata = file.metadata()?;
     if !metadata.is_file() {
         return Err(ReadError::Problem("it is no longer a regular file".to_owned()));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     fn reader() -> Reader {
-        Reader::new(&Rules::default())
+        Reader::new(&Rules::default(), Links::Follow)
     }
 
     #[test]
@@ -230,7 +230,8 @@ mod tests {
         std::os::unix::fs::symlink("/proc/self/mem", file("broken")).unwrap();
         std::fs::create_dir(file("directory")).unwrap();
         let pipe = rustix::fs::FileType::Fifo;
-        rustix::fs::mknodat(rustix::fs::CWD, file("pipe"), pipe, Mode::RUSR, 0).unwrap();
+        rustix::fs::mknodat(rustix::fs::CWD, file("pipe"), pipe, rustix::fs::Mode::RUSR, 0)
+            .unwrap();
 
         let rows = [
             ("large", "it is larger than 16 MiB"),

@@ -10,18 +10,19 @@ use std::time::{Duration, SystemTime};
 
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
+use vipward_sys::file::Links;
+use vipward_sys::mounts::Mounts;
 
 use self::history::Inherited;
 pub use self::history::{LoadHistory, last_change};
 use crate::accounts::Accounts;
-use crate::applied::{self, BalancerState, Load, Loaded, PreviousScan};
+use crate::applied::{self, BalancerState, Instance, Load, Loaded, PreviousScan};
 use crate::external::ExternalInputs;
-use crate::normalise::Rules;
 use crate::read::{Content, ReadError, Reader, is_named_as_key};
 use crate::settings::Settings;
 use crate::stamp::{Meta, Stamp};
 use crate::walk::{Resolved, Walk, WalkEntry, walk};
-use crate::{Entry, EntryName, FileFacts, Hash, Manifest};
+use crate::{Entry, EntryName, FileFacts, Hash, Locator, Manifest};
 
 /// The limits for all files together.
 const LIMITS: Limits = Limits { files: 20_000, bytes: 1 << 30 };
@@ -38,6 +39,10 @@ pub struct Scanner {
     known: HashMap<String, CachedFile>,
     /// The balancer's load at the last scan.
     load: Option<Load>,
+    /// The load balancer at the last scan.
+    instance: Option<Instance>,
+    /// Its mounts, if it is in a container.
+    mounts: Option<Mounts>,
     /// Whether `/proc` hid the load balancer from the last scan.
     is_hidden: bool,
     /// What an earlier scanner knew, until the first scan that finds the load balancer running.
@@ -75,6 +80,8 @@ impl Scanner {
             settings,
             known: HashMap::new(),
             load: None,
+            instance: None,
+            mounts: None,
             is_hidden: false,
             inherited: None,
             scans: 0,
@@ -87,8 +94,11 @@ impl Scanner {
     /// I/O, and on nothing else.
     pub fn scan(&mut self, outside: &ExternalInputs) -> Manifest {
         // Determine the load before reading the files. Any later change triggers another scan.
-        let running = self.settings.pid_file.as_deref().map(applied::running);
-        self.scan_for(running, outside)
+        self.scan_for(self.balancer_state(), outside)
+    }
+
+    fn balancer_state(&self) -> Option<BalancerState> {
+        Some(applied::running(self.settings.applied.as_ref()?, self.instance.as_ref()))
     }
 
     pub(crate) fn scan_for(
@@ -106,9 +116,9 @@ impl Scanner {
             |pattern: &str| format!("no file matches `{pattern}`, so the pattern has no effect");
         self.remarks = idle.into_iter().map(remark).collect();
 
-        let load = match running {
+        self.instance = match running {
             None => None,
-            Some(BalancerState::Since(load)) => Some(load),
+            Some(BalancerState::Since(instance)) => Some(instance),
             Some(BalancerState::Nothing(why)) => {
                 self.remarks.push(why);
                 None
@@ -122,7 +132,7 @@ impl Scanner {
                 None
             }
             Some(BalancerState::Unknown(why)) => {
-                let path = self.settings.pid_file.clone().unwrap_or_default();
+                let path = self.settings.applied.as_ref().map_or(Path::new(""), Locator::path);
                 let name = EntryName::File(path.display().to_string());
                 let why = format!("it is not known when the balancer loaded its files: {why}");
                 entries.push((name.clone(), Entry::problem(&self.settings.node, &name, why)));
@@ -130,6 +140,15 @@ impl Scanner {
             }
         };
 
+        // The mounts are read after the walk, so that they reveal every replacement that the walk has seen.
+        let is_container = self.settings.applied.as_ref().and_then(Locator::mount).is_some();
+        self.mounts = self
+            .instance
+            .as_ref()
+            .filter(|_| is_container)
+            .map(|instance| Mounts::of(instance.main.pid));
+
+        let load = self.instance.as_ref().map(Instance::load);
         self.add_files(walk, load, &mut entries);
         self.load = load;
         Manifest { entries: entries.into_iter().collect() }
@@ -145,19 +164,19 @@ impl Scanner {
     /// reveals. Cheap enough to call every second.
     #[must_use]
     pub fn reloaded(&self) -> bool {
-        let Some(pid_file) = &self.settings.pid_file else { return false };
-        let load = match applied::running(pid_file) {
-            BalancerState::Since(load) => Some(load),
+        let Some(state) = self.balancer_state() else { return false };
+        let load = match state {
+            BalancerState::Since(instance) => Some(instance.load()),
             BalancerState::Hidden => return !self.is_hidden,
             BalancerState::Nothing(_) | BalancerState::Unknown(_) => None,
         };
         load != self.load || self.is_hidden
     }
 
-    /// Whether a pid file is configured and the last scan found no running load balancer.
+    /// Whether `applied` is configured and the last scan found no running load balancer.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.settings.pid_file.is_some() && self.load.is_none() && !self.is_hidden
+        self.settings.applied.is_some() && self.load.is_none() && !self.is_hidden
     }
 
     /// The settings that this scanner uses.
@@ -229,6 +248,12 @@ impl Scanner {
         self.forget(load, walk.partial, entries);
     }
 
+    /// The container's start, if no mount shows `path` to the container, so that a reload does not load that file.
+    fn start_if_detached(&self, path: &str) -> Option<Load> {
+        self.mounts.as_ref().filter(|mounts| !mounts.shows(path.as_ref()))?;
+        self.instance.as_ref().map(Instance::start)
+    }
+
     /// The entry of a file whose content is known.
     fn file(
         &mut self,
@@ -238,6 +263,7 @@ impl Scanner {
         load: Option<Load>,
         accounts: &Accounts,
     ) -> Option<Entry> {
+        let start = self.start_if_detached(&found.path);
         let known = self.known.get_mut(&found.path)?;
         let mut changed = meta.stamp.changed;
         let mut is_key = is_named_as_key(Path::new(&found.path));
@@ -247,8 +273,16 @@ impl Scanner {
         }
 
         if let Some(load) = load {
-            known.loaded =
-                applied::loaded(known.content, changed, load, before, self.load == Some(load));
+            let is_same = |previous: Load| {
+                previous == load || start.is_some() && previous.is_of_same_process(load)
+            };
+            known.loaded = applied::loaded(
+                known.content,
+                changed,
+                start.unwrap_or(load),
+                before,
+                self.load.is_some_and(is_same),
+            );
         }
 
         let declared = self.settings.digest_only.matches(Path::new(&found.path));
@@ -298,21 +332,29 @@ impl Scanner {
                     self.bounds.bytes
                 );
                 contents.insert(at, Err(ReadError::Problem(why)));
+            } else if self.settings.files.links == Links::Refuse
+                && let Some((target, _)) = found.link.as_deref()
+            {
+                let (hash, length) = (Hash::of(target.as_bytes()), meta.stamp.size);
+                contents.insert(at, Ok(Content { hash, secret: false, length, meta: *meta }));
             } else if !self.known.get(&found.path).is_some_and(is_known) {
                 changed.push((at, Path::new(&found.path)));
             }
         }
 
-        contents.extend(read_all(&changed, &self.settings.rules));
+        contents.extend(read_all(&changed, &self.settings));
         contents
     }
 }
 
 /// Reads files, on two threads if there are many.
-fn read_all(files: &[(usize, &Path)], rules: &Rules) -> Vec<(usize, Result<Content, ReadError>)> {
+fn read_all(
+    files: &[(usize, &Path)],
+    settings: &Settings,
+) -> Vec<(usize, Result<Content, ReadError>)> {
     let next = AtomicUsize::new(0);
     let read = || {
-        let mut reader = Reader::new(rules);
+        let mut reader = Reader::new(&settings.rules, settings.files.links);
         let mut read = Vec::new();
         while let Some((at, path)) = files.get(next.fetch_add(1, Ordering::Relaxed)) {
             read.push((*at, reader.read(path)));

@@ -1,10 +1,8 @@
 //! Parses and validates the scan settings.
 
-use std::path::PathBuf;
-
-use crate::Hash;
 use crate::normalise::{Rules, Variables};
 use crate::patterns::Patterns;
+use crate::{Hash, Locator};
 
 /// The scan settings as configured, before validation.
 #[derive(Clone, Debug)]
@@ -15,8 +13,8 @@ pub struct RawScanSettings {
     pub ignore: Vec<String>,
     /// Glob patterns of the files whose content is never transmitted.
     pub digest_only: Vec<String>,
-    /// The load balancer's pid file. With `None`, the files on disk are assumed to be loaded.
-    pub pid_file: Option<PathBuf>,
+    /// How to find the load balancer. With `None`, the files on disk are assumed to be loaded.
+    pub applied: Option<Locator>,
     /// This node's name and link addresses.
     pub variables: Variables,
 }
@@ -32,8 +30,8 @@ pub struct Settings {
     pub rules_id: Hash,
     /// The files whose content is never transmitted.
     pub digest_only: Patterns,
-    /// The load balancer's pid file.
-    pub pid_file: Option<PathBuf>,
+    /// How to find the load balancer.
+    pub applied: Option<Locator>,
     /// This node's name. It is hashed into unreadable entries, so that they never match another node's.
     pub node: String,
 }
@@ -41,7 +39,7 @@ pub struct Settings {
 /// An invalid scan setting.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ScanSettingsError {
-    /// The configuration key: `files`, `ignore`, `digest_only` or `applied.pid_file`.
+    /// The configuration key: `files`, `ignore`, `digest_only` or a key of `applied`.
     pub key: &'static str,
     /// The index of the invalid element, if the value is a list.
     pub index: Option<usize>,
@@ -62,29 +60,33 @@ impl Settings {
         let rules = checked("ignore", rules, &mut mistakes);
         let filter = Patterns::parse_filter(&wanted.digest_only);
         let digest_only = checked("digest_only", filter, &mut mistakes);
-        if let Some(path) = &wanted.pid_file
-            && !path.is_absolute()
+        if let Some(locator) =
+            wanted.applied.as_ref().filter(|locator| !locator.path().is_absolute())
         {
-            let message = format!("`{}` is not an absolute path", path.display());
-            mistakes.push(ScanSettingsError { key: "applied.pid_file", index: None, message });
+            let key = if locator.mount().is_some() {
+                "applied.container_mount"
+            } else {
+                "applied.pid_file"
+            };
+            let message = format!("`{}` is not an absolute path", locator.path().display());
+            mistakes.push(ScanSettingsError { key, index: None, message });
         }
 
         if !mistakes.is_empty() {
             return Err(mistakes);
         }
 
-        let pid_file = wanted.pid_file.clone();
         let Variables { node, links } = &wanted.variables;
         let links: Vec<String> = links.iter().map(ToString::to_string).collect();
         let inputs = wanted.ignore.iter().chain([node]).chain(&links);
         let rules_id = Hash::of_parts(inputs.map(String::as_bytes));
 
         Ok(Self {
-            files,
+            files: files.with_links(Locator::links(wanted.applied.as_ref())),
             rules,
             rules_id,
             digest_only,
-            pid_file,
+            applied: wanted.applied.clone(),
             node: wanted.variables.node.clone(),
         })
     }
@@ -113,7 +115,7 @@ mod tests {
             files: vec!["/etc/nginx/**/*".to_owned(), "nginx.conf".to_owned()],
             ignore: vec!["(".to_owned()],
             digest_only: vec!["*.pem".to_owned()],
-            pid_file: Some(PathBuf::from("nginx.pid")),
+            applied: Some(Locator::PidFile("nginx.pid".into())),
             variables: Variables { node: "lb-a".to_owned(), links: Vec::new() },
         };
         let mistakes = Settings::parse(&wanted).unwrap_err();

@@ -3,11 +3,14 @@
 //! Symbolic links to files and directories are followed, so that the comparison covers what the load balancer would
 //! read. A dangling link or a link to a directory is also an entry, so that its target is compared and shown. The
 //! walk is bounded, and an exceeded limit is reported as an entry with a `problem`.
+//!
+//! A container's links are never followed. Each counts as a file whose content is its target's path.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
+use vipward_sys::file::Links;
 use walkdir::{DirEntry, WalkDir};
 
 use crate::patterns::Patterns;
@@ -68,18 +71,24 @@ impl Patterns {
     }
 }
 
-/// Iterates over everything below `root`. Follows links, but not into a loop.
-fn entries(root: &Path) -> walkdir::IntoIter {
+/// Iterates over everything below `root`. Never follows a link into a loop.
+fn entries(root: &Path, links: Links) -> walkdir::IntoIter {
     // Each directory on the way down is kept open: otherwise a whole listing would be kept in
     // memory instead, however long.
-    WalkDir::new(root).follow_links(true).max_depth(MAX_DEPTH).max_open(MAX_DEPTH + 1).into_iter()
+    let follows = links == Links::Follow;
+    WalkDir::new(root)
+        .follow_links(follows)
+        .follow_root_links(follows)
+        .max_depth(MAX_DEPTH)
+        .max_open(MAX_DEPTH + 1)
+        .into_iter()
 }
 
 /// Calls `tell` for each directory that may contain matches, and for the directory of each link's target. Stops when
 /// `tell` returns false.
 pub(crate) fn directories(patterns: &Patterns, mut tell: impl FnMut(&Path) -> bool) {
     for root in patterns.roots() {
-        let mut entries = entries(root);
+        let mut entries = entries(root, patterns.links);
         let mut names = 0;
         while let Some(entry) = entries.next() {
             names += 1;
@@ -96,6 +105,7 @@ pub(crate) fn directories(patterns: &Patterns, mut tell: impl FnMut(&Path) -> bo
                     return;
                 }
             } else if entry.path_is_symlink()
+                && patterns.links == Links::Follow
                 && let Ok(end) = entry.path().canonicalize()
                 && let Some(directory) = end.parent()
                 && !tell(directory)
@@ -109,7 +119,13 @@ pub(crate) fn directories(patterns: &Patterns, mut tell: impl FnMut(&Path) -> bo
 impl Walk {
     /// Returns `None` if a limit was reached, which ends the walk.
     fn below(&mut self, root: &Path, patterns: &Patterns) -> Option<()> {
-        let mut entries = entries(root);
+        if patterns.links == Links::Refuse && root.ancestors().any(Path::is_symlink) {
+            let sentence = "its path contains a link, which is not followed for a container: use the real path";
+            self.problem(root, sentence.to_owned());
+            return Some(());
+        }
+
+        let mut entries = entries(root, patterns.links);
         while let Some(entry) = entries.next() {
             self.names += 1;
             if self.names > MAX_VISITED {
@@ -164,6 +180,8 @@ impl Walk {
         use std::os::unix::fs::FileTypeExt as _;
         let end = match kind {
             kind if kind.is_file() => Resolved::File(meta),
+            // A link's owner has no effect, and a repair does not copy it.
+            kind if kind.is_symlink() => Resolved::File(Meta { user: 0, group: 0, ..meta }),
             kind if kind.is_dir() => Resolved::Other("a directory", meta),
             kind if kind.is_fifo() => Resolved::Other("a named pipe", meta),
             kind if kind.is_socket() => Resolved::Other("a socket", meta),

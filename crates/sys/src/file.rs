@@ -5,6 +5,8 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{Mode, OFlags, open, openat};
+
 /// The mode of a file whose permissions only the umask restricts.
 pub const DEFAULT_MODE: u32 = 0o666;
 
@@ -13,8 +15,12 @@ const MAX_FILE_MIB: usize = 16;
 
 /// Like [`std::fs::read`], but fails if the file is larger than 16 MiB.
 pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    read_limited(File::open(path)?)
+}
+
+fn read_limited(file: File) -> io::Result<Vec<u8>> {
     let (limit, mut bytes) = (MAX_FILE_MIB << 20, Vec::new());
-    if File::open(path)?.take(limit as u64 + 1).read_to_end(&mut bytes)? > limit {
+    if file.take(limit as u64 + 1).read_to_end(&mut bytes)? > limit {
         let message = format!("the file is larger than {MAX_FILE_MIB} MiB; is it the right file?");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
@@ -25,6 +31,44 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     String::from_utf8(read(path)?)
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8 text"))
+}
+
+/// How the symbolic links in a path are treated.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Links {
+    /// Links are followed.
+    #[default]
+    Follow,
+    /// No link is followed. A container's links have a different meaning on the host, and can point anywhere.
+    Refuse,
+}
+
+impl Links {
+    /// Opens a file for reading, without waiting for the writer of a pipe.
+    pub fn open(self, path: &Path) -> io::Result<File> {
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        if self == Self::Follow {
+            return Ok(open(path, flags, Mode::empty())?.into());
+        }
+
+        // The service's sandbox forbids `openat2`.
+        let step = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let mut directory = open("/", step, Mode::empty())?;
+        for name in std::path::absolute(path)?.parent().into_iter().flatten() {
+            directory = openat(&directory, name, step, Mode::empty())?;
+        }
+
+        let name = path.file_name().unwrap_or_default();
+        Ok(openat(&directory, name, flags | OFlags::NOFOLLOW, Mode::empty())?.into())
+    }
+}
+
+/// Like [`read`], for text that need not be UTF-8. A pipe or a device is not opened.
+pub fn read_regular(path: &Path, links: Links) -> io::Result<String> {
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    Ok(String::from_utf8_lossy(&read_limited(links.open(path)?)?).into_owned())
 }
 
 /// Replaces a file atomically, and blocks until the change is on disk. After a crash or a power failure, the file has
@@ -65,6 +109,21 @@ mod tests {
         assert_eq!(io::read_to_string(old).unwrap(), "old");
         assert_eq!(read(&path).unwrap(), b"new");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_link_is_refused_anywhere_in_the_path() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
+        fs::write(path("file"), "").unwrap();
+        std::os::unix::fs::symlink("file", path("link")).unwrap();
+        std::os::unix::fs::symlink(".", path("here")).unwrap();
+
+        let opens = |links: Links| {
+            ["file", "link", "here/file"].map(|name| links.open(&path(name)).is_ok())
+        };
+        assert_eq!(opens(Links::Follow), [true; 3]);
+        assert_eq!(opens(Links::Refuse), [true, false, false]);
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub(super) async fn check(identified: &NodeIdentity, path: &Path, findings: &mut
                 format!("; let the service read it: `{}`", read_access_command())
             }
             EntryName::File(path)
-                if settings.wanted.pid_file.as_deref() != Some(Path::new(path)) =>
+                if identified.config.consistency.pid_file() != Some(Path::new(path)) =>
             {
                 format!("; {}", unreadable_advice([Path::new(path)].into_iter()))
             }

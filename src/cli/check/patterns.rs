@@ -2,11 +2,11 @@
 
 use vipward_config::Consistency;
 use vipward_discovery::{Files, exclusions};
-use vipward_manifest::{Patterns, printable, toml_string};
+use vipward_manifest::{printable, toml_string};
 
 /// One warning for each recommended change. Blocks.
 pub(super) fn warnings(settings: &Consistency, files: &Files) -> Vec<String> {
-    let found = files.non_configuration(&Patterns::parse(&settings.files).unwrap_or_default());
+    let found = files.non_configuration(&settings.patterns());
     let mut warnings = Vec::new();
 
     for (paths, kind, occasion) in [

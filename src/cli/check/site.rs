@@ -87,7 +87,7 @@ pub(super) async fn check(
 /// An error if a package's default configuration is compared, although nothing suggests that a process uses it. A pid
 /// file is the operator's evidence for a program that discovery does not recognize.
 fn unused_files(config: &Config, found: &Discovery) -> Option<String> {
-    if !found.unknown.is_empty() || config.consistency.pid_file.is_some() {
+    if !found.unknown.is_empty() || config.consistency.applied.is_some() {
         return None;
     }
 
@@ -107,8 +107,8 @@ fn ineffective_comparison(config: &Config, me: NodeId) -> Option<String> {
     let has_files = manifest.entries.keys().any(|it| matches!(it, EntryName::File(_)));
 
     let problem = if scanner.is_stopped() {
-        "`applied.pid_file` names no running load balancer; start the load balancer, or correct the path"
-    } else if !wanted.files.is_empty() && !has_files {
+        "`applied` names no running load balancer; start the load balancer, or correct the path"
+    } else if !scanner.settings().files.roots().is_empty() && !has_files {
         "`files` matches no file; list the load balancer's configuration there"
     } else {
         return None;
@@ -149,7 +149,7 @@ mod tests {
         let mut config =
             vipward_config::parse(&config_with("/healthz", "/"), "vipward.toml").unwrap();
         config.consistency.files = vec!["/etc/nginx/**/*".into()];
-        config.consistency.pid_file = None;
+        config.consistency.applied = None;
         assert!(unused_files(&config, &Discovery::default()).is_some());
 
         let hidden = Discovery {
@@ -158,7 +158,8 @@ mod tests {
         };
         assert_eq!(unused_files(&config, &hidden), None);
 
-        config.consistency.pid_file = Some("/run/edge.pid".into());
+        config.consistency.applied =
+            Some(vipward_manifest::Locator::PidFile("/run/edge.pid".into()));
         assert_eq!(unused_files(&config, &Discovery::default()), None);
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn settings(text: &str) -> Option<DiscoveredSettings> {
     };
     let mut settings = DiscoveredSettings {
         checks: checks.iter().map(|it| it.to_toml() + &scope).collect(),
-        files: subject.files(&config, me),
+        files: subject.files(&config, me, None),
         ..DiscoveredSettings::default()
     };
 

@@ -18,6 +18,8 @@ use crate::site::{Ports, fit};
 pub(super) struct HostFacts {
     /// The load balancer that is running.
     pub(super) balancer: Option<Balancer>,
+    /// Whether nginx and HAProxy both accept clients.
+    pub(super) has_two_programs: bool,
     /// The main TCP port of that load balancer.
     pub(super) port: Option<u16>,
     /// The public IP of the primary private address. It comes from instance metadata, because the node has no IAM
@@ -31,8 +33,12 @@ impl HostFacts {
             return Self::default();
         }
 
-        let (found, any) = (Discovery::run(), [Ipv4Addr::UNSPECIFIED.into()]);
+        let (mut found, any) = (Discovery::run(), [Ipv4Addr::UNSPECIFIED.into()]);
+        fit::trace_published_ports(&mut found, None);
         let running = fit::choose(&found, None, None, &any);
+        let has_two_programs =
+            running.is_some_and(|first| fit::second_program(&found, first, &any).is_some());
+
         let ports = running.into_iter().flat_map(|it| Ports::of(&it.listeners, &any).tcp);
         let port = ports.min_by_key(|it| ![80, 443].contains(it));
         let balancer = running.map(|it| match it.proxy {
@@ -41,7 +47,7 @@ impl HostFacts {
         });
 
         let public_ip = block_on(ec2::primary_public_ip()).ok().flatten();
-        Self { balancer, port, public_ip }
+        Self { balancer, has_two_programs, port, public_ip }
     }
 
     /// What would keep this node from serving as configured, with the fix.

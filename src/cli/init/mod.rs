@@ -6,6 +6,7 @@
 //! ```
 
 mod configuration;
+mod containers;
 mod dns;
 mod files;
 mod groups;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use vipward_sys::http::HttpTarget;
 
 use super::groups;
-use super::values::{self, Arbiter, Balancer, Host, NodeArg, ProbeArg, Vip};
+use super::values::{self, Arbiter, Balancer, ConfigDir, Host, NodeArg, ProbeArg, Vip};
 
 pub(super) const DEFAULT_PORT: u16 = 80;
 const MAX_NODES: usize = 9;
@@ -44,12 +44,16 @@ pub(super) struct ClusterArgs {
     /// With `--active-active`, each VIP has its own probe. To specify URLs, repeat the option in the order of `--vip`.
     #[arg(long = "probe", value_name = "URL", num_args = 0..=1, default_missing_value = ProbeArg::AUTO)]
     pub(super) probes: Vec<ProbeArg>,
-    /// The load balancer software. Default: the one that is running, or else nginx.
+    /// The load balancer software. Default: each one that is accepting clients, or else nginx.
     #[arg(long, value_name = "SOFTWARE", ignore_case = true)]
     pub(super) balancer: Option<Balancer>,
-    /// The load balancer's main TCP port. Default: one on which it is listening, or else 80.
+    /// The load balancer's main TCP port on the host. Default: one on which it is listening, or else 80.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) port: Option<u16>,
+    /// The host's directory with the load balancer's configuration, or `none` to compare no files. Default: the files
+    /// that the running load balancer uses.
+    #[arg(long, value_name = "DIR")]
+    pub(super) config_dir: Option<ConfigDir>,
     /// The URL for the load balancer's health check. It must not depend on a backend. Default: a request that the
     /// load balancer answers itself. With `--balancer lvs`, the URL's path is requested from each real server.
     #[arg(long, value_name = "URL")]

@@ -1,13 +1,14 @@
 //! The cluster that the options describe, with every node named and every instance ID resolved.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 
 use vipward_aws::ec2::PrimaryInterface;
 
 use super::groups::{self, Group};
 use super::options::{ClusterArgs, DEFAULT_PORT};
 use super::service::Service;
-use super::values::{Arbiter, Balancer, Host, Vip, default_link};
+use super::values::{Arbiter, Balancer, ConfigDir, Host, Vip, default_link};
 
 pub(super) struct Plan {
     pub(super) cluster: String,
@@ -23,6 +24,7 @@ pub(super) struct Plan {
     pub(super) is_balancer_given: bool,
     pub(super) port: u16,
     pub(super) given_port: Option<u16>,
+    pub(super) config_dir: Option<ConfigDir>,
     pub(super) service: Service,
     pub(super) health_url: Option<String>,
     pub(super) real_servers: Vec<String>,
@@ -42,6 +44,11 @@ pub(super) struct Node {
 }
 
 impl Plan {
+    /// The directory that `--config-dir` names.
+    pub(super) fn given_directory(&self) -> Option<&Path> {
+        self.config_dir.as_ref()?.0.as_deref()
+    }
+
     /// Checks the constraints that the configuration parser could not explain in terms of options. `interfaces` are
     /// those that EC2 reports for the instance IDs in `args`.
     pub(super) fn new(args: ClusterArgs, interfaces: &[PrimaryInterface]) -> Result<Self, String> {
@@ -64,6 +71,9 @@ impl Plan {
         let witness = balancers.pop_if(|_| args.witness.is_some());
 
         let balancer = args.balancer.unwrap_or(Balancer::Nginx);
+        if balancer == Balancer::Lvs && args.config_dir.is_some() {
+            return Err("--config-dir does not apply to --balancer lvs".to_owned());
+        }
         if balancer != Balancer::Lvs && !args.real_servers.is_empty() {
             return Err("--real-servers requires --balancer lvs".to_owned());
         }
@@ -80,6 +90,7 @@ impl Plan {
             is_balancer_given: args.balancer.is_some(),
             port,
             given_port: args.port,
+            config_dir: args.config_dir,
             service: Service::default(),
             health_url: args.health_url,
             real_servers: args.real_servers,

@@ -79,7 +79,7 @@ impl Dialogue<'_> {
     }
 
     fn balancer(&mut self, host: &HostFacts) -> Result<(), String> {
-        if self.args.balancer.is_none() {
+        if self.args.balancer.is_none() && !host.has_two_programs {
             let running = host.balancer.and_then(Balancer::proxy).map(|it| it.name());
             self.ask("Load balancer software (nginx, haproxy or lvs)", running, |args, text| {
                 Balancer::from_str(text, true).map(|it| args.balancer = Some(it))

@@ -1,6 +1,7 @@
 //! The settings for nginx or HAProxy: assumed at first, and replaced with tested ones if it is running on this machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use vipward_config::{CheckKind, Config};
@@ -9,9 +10,10 @@ use vipward_discovery::{Balancer, Discovery};
 use vipward_host::checks::{CheckOutcome, run_once};
 use vipward_manifest::{Proxy, Recommendation};
 
+use super::containers;
 use super::groups::Group;
 use super::plan::Plan;
-use super::values::Vip;
+use super::values::{ConfigDir, Vip};
 use crate::cli::block_on;
 use crate::site::fit::{self, CheckTable, Probe, Subject};
 use crate::site::{self, Ports};
@@ -49,7 +51,13 @@ impl Service {
         Self {
             checks: checks.collect(),
             probes: plan.groups.iter().filter_map(probe).collect(),
-            files: proxy.map(Recommendation::new),
+            files: proxy.map(|proxy| match &plan.config_dir {
+                None => Recommendation::new(proxy),
+                Some(ConfigDir(None)) => Recommendation::default(),
+                Some(ConfigDir(Some(path))) => {
+                    Recommendation::for_directory(path, proxy.usual_directories())
+                }
+            }),
             ports: Ports { tcp: [plan.port].into(), ..Ports::default() },
             ..Self::default()
         }
@@ -66,7 +74,8 @@ impl Service {
             return Ok(service);
         };
 
-        let found = Discovery::run();
+        let mut found = Discovery::run();
+        containers::add_published_ports(plan, &mut found);
         let destinations: Vec<_> =
             config.groups.iter().flat_map(|it| site::destinations(config, it, me)).collect();
         let balancer = fit::choose(
@@ -75,22 +84,19 @@ impl Service {
             plan.given_port,
             &destinations,
         );
-        for other in found
-            .balancers
-            .iter()
-            .filter(|it| balancer.is_none_or(|chosen| chosen.files.main != it.files.main))
-        {
-            service.warnings.push(format!(
-                "{} is also running, but is neither checked nor compared",
-                fit::headline(other)
-            ));
-        }
+        containers::require_options(plan, &found, balancer)?;
+
+        let second = balancer
+            .filter(|_| !plan.is_balancer_given)
+            .and_then(|first| fit::second_program(&found, first, &destinations));
+        let checked: Vec<&Balancer> = balancer.into_iter().chain(second).collect();
+        service.warn_about_instances(&found, &checked);
 
         let subject_at = |destinations| match balancer {
             Some(balancer) => Subject::discovered(balancer, destinations, plan.given_port),
             None => Subject::behind(proxy, plan.local_service(), destinations),
         };
-        let mut subject = subject_at(destinations);
+        let mut subject = subject_at(destinations.clone());
         if subject.is_running() {
             service.test_requests(plan, &mut subject)?;
 
@@ -99,25 +105,27 @@ impl Service {
                 service.test_probe(plan, group, subject_at(site::destinations(config, parsed, me)));
             }
 
-            match balancer {
-                Some(it) => {
-                    let is_bridged = it.unknown.is_empty() && service.is_all_bridged(plan);
-                    service.checks.push(CheckTable::process(it.proxy, &it.name, is_bridged));
-                }
-                None if process_check_passes(config, me) => service.checks.push(CheckTable::process(proxy, proxy.name(), false)),
-                None => service.warnings.push(format!(
-                    "port {} is open, but no process is named {}, so the process check was omitted; is --balancer right?",
-                    plan.port, proxy.name()
-                )),
+            if let Some(second) = second {
+                service.add_second_program(second, destinations);
+            }
+            service.add_process_checks(plan, &checked);
+            if balancer.is_none() {
+                service.add_assumed_process_check(plan, proxy, process_check_passes(config, me));
             }
         }
 
         // The program behind an open port that was not discovered may not be nginx.
-        if balancer.is_some() || !subject.is_running() {
-            service.add_queue_check(plan, balancer.map_or(proxy, |it| it.proxy), &found.balancers);
+        let on_host = checked.iter().filter(|balancer| !balancer.has_own_network());
+        for proxy in
+            on_host.map(|balancer| balancer.proxy).chain((!subject.is_running()).then_some(proxy))
+        {
+            service.add_queue_check(plan, proxy, &found.balancers);
         }
 
-        let files = subject.files(config, me);
+        let files = match plan.config_dir {
+            Some(ConfigDir(None)) => Recommendation::default(),
+            Some(_) | None => subject.files(config, me, plan.given_directory()),
+        };
         let probes: Vec<Probe> = service.probes.values().cloned().collect();
         service.summary = subject.summary(&service.checks, &probes, &files);
         service.files = Some(files);
@@ -154,6 +162,61 @@ impl Service {
             self.ports.tcp.insert(plan.port);
         }
         Ok(())
+    }
+
+    fn warn_about_instances(&mut self, found: &Discovery, checked: &[&Balancer]) {
+        let is_other = |other: &&Balancer| {
+            checked.iter().all(|balancer| balancer.files.main != other.files.main)
+        };
+        for other in found.balancers.iter().filter(is_other).map(fit::headline) {
+            self.warnings
+                .push(format!("{other} is also running, but is neither checked nor compared"));
+        }
+
+        for Balancer { name, .. } in checked.iter().filter(|balancer| balancer.has_own_network()) {
+            self.warnings.push(format!(
+                "the published ports of {name} are not bridged, so their clients wait for the VIP to move; `seamless` \
+                 requires host networking"
+));
+        }
+    }
+
+    fn add_second_program(&mut self, balancer: &Balancer, destinations: Vec<IpAddr>) {
+        let mut subject = Subject::second(balancer, destinations);
+        self.checks.extend(subject.port_check());
+        self.checks.extend(subject.certificate_checks());
+
+        let Ports { tcp, udp, peers } = subject.ports();
+        self.ports.tcp.extend(tcp);
+        self.ports.udp.extend(udp);
+        self.ports.peers.extend(peers);
+
+        self.warnings.push(
+            "nginx and HAProxy both accept clients, so both are checked; --balancer chooses one"
+                .to_owned(),
+        );
+        self.warnings.extend(fit::second_program_warning(balancer));
+        self.warnings.append(&mut subject.warnings);
+    }
+
+    fn add_process_checks(&mut self, plan: &Plan, checked: &[&Balancer]) {
+        for balancer in checked {
+            let is_bridged = balancer.unknown.is_empty()
+                && !balancer.has_own_network()
+                && self.is_all_bridged(plan);
+            self.checks.push(CheckTable::process(balancer.proxy, &balancer.name, is_bridged));
+        }
+    }
+
+    fn add_assumed_process_check(&mut self, plan: &Plan, proxy: Proxy, passes: bool) {
+        let (name, port) = (proxy.name(), plan.port);
+        if passes {
+            self.checks.push(CheckTable::process(proxy, name, false));
+        } else {
+            self.warnings.push(format!(
+                "port {port} is open, but no process is named {name}, so the process check was omitted; is --balancer right?"
+));
+        }
     }
 
     /// HAProxy stops accepting connections on purpose at `maxconn`, so its ports never get this check.
@@ -216,14 +279,18 @@ impl Service {
         let pid_file = self
             .files
             .iter()
-            .flat_map(|it| &it.pid_file)
-            .map(|it| format!(", the pid file {}", it.display()));
+            .filter_map(|files| files.applied.as_ref()?.pid_file())
+            .map(|path| format!(", the pid file {}", path.display()));
+        let files = match self.files.as_ref().and_then(|files| files.compared.first()) {
+            Some(pattern) => format!("files in {}", pattern.trim_end_matches("/**/*")),
+            None => "no files".to_owned(),
+        };
         let checks: Vec<_> =
             self.checks.iter().map(|it| format!("{} ({})", it.name, it.target())).collect();
 
         self.warnings.push(format!(
-            "{name} was not examined, because {reason}. The configuration has the checks {}, and assumes files in \
-             /etc/{name}{} and port {ports}. `sudo vipward check --cloud` on a load balancer tests these assumptions",
+            "{name} was not examined, because {reason}. The configuration has the checks {}, and assumes \
+             {files}{} and port {ports}. `sudo vipward check --cloud` on a load balancer tests these assumptions",
             checks.join(" and "),
             String::from_iter(pid_file)
         ));

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use vipward_discovery::Discovery;
+use vipward_discovery::{Balancer, Discovery};
 use vipward_host::consistency::Settings;
 
 use super::files::NewFile;
@@ -44,12 +44,20 @@ pub(super) fn examine(
     );
     warnings.extend(block_on(site::conflicts_on_lan(config, *me)).unwrap_or_default());
 
-    let unit = balancer.and_then(|it| it.unit()).filter(|it| !ORDERED_UNITS.contains(&it.as_str()));
+    let unit =
+        balancer.and_then(stopping_unit).filter(|unit| !ORDERED_UNITS.contains(&unit.as_str()));
     let ordering = unit.map(|unit| {
         let text = format!("# At shutdown, the load balancer keeps serving until vipward has moved the traffic.\n[Unit]\nAfter={unit}\n");
         NewFile::public(ORDERING_PATH.into(), text)
     });
     Ok(Examination { ordering, warnings })
+}
+
+/// The unit whose end stops the load balancer.
+fn stopping_unit(balancer: &Balancer) -> Option<String> {
+    let engine = balancer.container.as_ref().and_then(|container| container.engine.as_ref());
+    let is_docker = engine.is_some_and(|engine| engine.program == "docker");
+    if is_docker { Some("docker.service".to_owned()) } else { balancer.unit() }
 }
 
 fn unreadable_private_files(settings: &Settings) -> Result<Vec<(PathBuf, String)>, Failure> {

@@ -1,6 +1,7 @@
 //! The values that `vipward init` accepts as options and as answers. The configuration parser validates the rest.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::ValueEnum;
@@ -277,4 +278,20 @@ fn is_id(text: &str, prefix: &str) -> bool {
 
 fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}
+
+/// The value of `--config-dir`: a directory's real path, or `None` for `none`.
+#[derive(Clone, Debug)]
+pub(super) struct ConfigDir(pub(super) Option<PathBuf>);
+
+impl FromStr for ConfigDir {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match std::fs::canonicalize(text) {
+            _ if text == "none" => Ok(Self(None)),
+            Ok(path) if path.is_dir() && path.parent().is_some() => Ok(Self(Some(path))),
+            Ok(_) | Err(_) => Err("name an existing directory other than /, or none"),
+        }
+    }
 }

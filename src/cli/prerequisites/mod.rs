@@ -134,7 +134,8 @@ pub(super) fn print_policy(path: &Path) -> Exit {
 fn discovered_ports(config: &Config) -> Option<Ports> {
     let me = site::fit::local_node(config)?;
     let found = Discovery::run();
-    let balancer = site::monitored(config, me, &found)?;
+    let balancer =
+        site::monitored(config, me, &found).filter(|balancer| !balancer.has_own_network())?;
 
     let destinations = config.groups.iter().flat_map(|it| site::destinations(config, it, me));
     Some(Ports::of(&balancer.listeners, &destinations.collect::<Vec<_>>()))

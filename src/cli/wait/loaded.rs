@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
 use vipward_admin::api::{Client, ClientError};
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::{last_load, printable};
+use vipward_manifest::{Load, Locator, printable};
 
 use super::conditions::{self, Condition, Unmet};
 use crate::site::config_test::ConfigTest;
@@ -32,10 +32,12 @@ async fn problem(client: &Client) -> Result<Option<String>, ClientError> {
         // An older daemon does not list the files.
         return Ok(conditions::alarm(&client.status().await?, "config-unapplied"));
     };
-    let Some(pid_file) = unloaded.pid_file else { return Ok(None) };
+    let Some(locator) = Locator::new(unloaded.pid_file, unloaded.container_mount) else {
+        return Ok(None);
+    };
 
     let discovery = Discovery::run();
-    let balancer = discovery.by_pid_file(&pid_file);
+    let balancer = discovery.find(&locator);
 
     let pending = may_need_reload(balancer, &unloaded.files);
     if let Some(files) = file_list(pending.into_iter()) {
@@ -47,15 +49,15 @@ async fn problem(client: &Client) -> Result<Option<String>, ClientError> {
     }
 
     // Other changes can also make a reload fail, such as a removed map, or a new certificate without its key.
-    match balancer.filter(|it| !unloaded.files.is_empty() || has_newer_files(it, &pid_file)) {
+    match balancer.filter(|it| !unloaded.files.is_empty() || has_newer_files(it)) {
         Some(balancer) => Ok(failed_test(balancer).await),
         None => Ok(None),
     }
 }
 
 /// Whether a file that a reload reads is newer than the last reload, even if it is not compared.
-fn has_newer_files(balancer: &Balancer, pid_file: &Path) -> bool {
-    let Some(loaded_at) = last_load(pid_file) else { return false };
+fn has_newer_files(balancer: &Balancer) -> bool {
+    let Some(loaded_at) = Load::latest(balancer.pid).map(Load::over_by) else { return false };
     let is_newer = |path: &Path| changed_at(path).is_some_and(|at| at > loaded_at);
 
     balancer.files.parsed.iter().chain(&balancer.files.certificates).any(|path| {
@@ -90,9 +92,9 @@ async fn failed_test(balancer: &Balancer) -> Option<String> {
 fn may_need_reload<'a>(balancer: Option<&Balancer>, files: &'a [String]) -> Vec<&'a String> {
     let Some(balancer) = balancer else { return files.iter().collect() };
     let needs_reload = balancer.files.needs_reload();
+    let is_complete = balancer.unknown.is_empty() && balancer.files.unmounted.is_empty();
     let is_pending = |path: &Path| {
-        needs_reload(path)
-            || !balancer.unknown.is_empty() && !balancer.files.referenced.contains(path)
+        needs_reload(path) || !is_complete && !balancer.files.referenced.contains(path)
     };
 
     files.iter().filter(|path| is_pending(Path::new(path))).collect()

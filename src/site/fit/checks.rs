@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, SocketAddr, TcpStream};
 
-use vipward_discovery::{HEALTH_LISTENER, Listener, Protocol, Proxy, Purpose};
+use vipward_discovery::{Balancer, HEALTH_LISTENER, Listener, Protocol, Proxy, Purpose};
 use vipward_manifest::toml_string;
 use vipward_sys::clock;
 use vipward_sys::http::HttpTarget;
@@ -19,8 +19,8 @@ const FATAL: &str = "fatal = true";
 /// The smallest effect that a check can have.
 const REPORTING: &str = "weight = 1";
 const MAX_CERTIFICATE_CHECKS: usize = 8;
-/// The first port that is suggested for a health listener.
-const HEALTH_PORT: u16 = 8405;
+/// The first port that is suggested for a health listener. SELinux lets both programs bind 10001 to 10010.
+const HEALTH_PORT: u16 = 10001;
 /// The usual ports of SSH and MySQL, whose servers block a host that keeps connecting without logging in.
 const LOGIN_PORTS: [u16; 4] = [22, 2222, 3306, 3307];
 
@@ -115,7 +115,7 @@ impl Subject<'_> {
         }
 
         self.warnings.push(format!(
-            "the checks detect that {} has exited, but not that it is frozen, because {}. {}",
+            "the checks detect that {} has exited, but not that it is frozen or stopping, because {}. {}",
             self.proxy.name(),
             self.obstacle(),
             self.health_listener()
@@ -294,6 +294,10 @@ impl Subject<'_> {
                 "HAProxy:\n  frontend {HEALTH_LISTENER}\n    mode http\n    bind {address}\n    monitor-uri /"
             ),
         };
+
+        if self.balancer.is_some_and(Balancer::has_own_network) {
+            return "Publish an HTTP port of the container on 127.0.0.1, and name it in --health-url".to_owned();
+        }
 
         let next = match self.balancer {
             Some(_) => "and reload it. The process check then tests the listener, with no change to vipward.toml".to_owned(),

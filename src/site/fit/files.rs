@@ -4,44 +4,48 @@ use std::path::{Path, PathBuf};
 
 use vipward_config::Config;
 use vipward_core::NodeId;
-use vipward_discovery::{Balancer, is_private, read_regular_file};
+use vipward_discovery::{Balancer, is_private};
 use vipward_host::consistency::Settings;
-use vipward_manifest::{Recommendation, exclusion, literal_pattern, printable};
+use vipward_manifest::{Locator, Patterns, Recommendation, exclusion, literal_pattern, printable};
+use vipward_sys::file::read_regular;
 
 use super::Subject;
 use super::node_lines::NodeLines;
-use crate::site::service_unit::{ServiceUnit, read_access_command};
+use crate::site::container;
+use crate::site::service_unit::{
+    ServiceUnit, read_access_command, sandbox_warning, unlisted_certificates_warning,
+};
 
 /// The capacity of `consistency.files`, of which `lvs.file` may need one.
 const MAX_PATTERNS: usize = 63;
-/// The directories that the service's sandbox hides, and the setting that reveals each.
-const SANDBOXED: [(&str, &str); 4] = [
-    ("/home", "ProtectHome=read-only"),
-    ("/root", "ProtectHome=read-only"),
-    ("/tmp", "PrivateTmp=no"),
-    ("/var/tmp", "PrivateTmp=no"),
-];
+/// How many files get a warning about the sandbox.
+const MAX_HIDDEN_FILES: usize = 2;
 
 impl Subject<'_> {
-    /// The files to compare in the cluster `config`, whose own `[consistency]` is ignored.
-    pub(crate) fn files(&mut self, config: &Config, me: NodeId) -> Recommendation {
-        let discovered =
-            self.balancer.and_then(|it| Some((it, it.files.recommendation(it.proxy)?)));
-        let mut files = match discovered {
-            Some((balancer, files)) => {
-                self.warn_about_sandbox(balancer);
-                Recommendation {
-                    pid_file: balancer.pid_file.clone(),
-                    ignore: node_specific_lines(balancer, config, me),
-                    ..files
-                }
-            }
-            None => Recommendation::new(self.proxy),
-        };
+    /// The files to compare in the cluster `config`, whose own `[consistency]` is ignored. The operator's `directory`
+    /// replaces the discovered files.
+    pub(crate) fn files(
+        &mut self,
+        config: &Config,
+        me: NodeId,
+        directory: Option<&Path>,
+    ) -> Recommendation {
+        let mut files = self.select_files(directory);
+        if files.compared.is_empty() {
+            return files;
+        }
+
+        if let Some(balancer) = self.balancer {
+            files.ignore = node_specific_lines(balancer, config, me);
+            self.warn_about_hidden_files(balancer, directory);
+            let compared = Patterns::parse(&files.patterns()).unwrap_or_default();
+            self.warnings.extend(container::sync_advice(balancer, &compared));
+        }
 
         // A load balancer that is not running yet will create its pid file.
-        files.pid_file.take_if(|it| self.is_running() && (!it.exists() || is_private(it)));
-        if files.pid_file.is_none() {
+        let is_unusable = |path: &Path| self.is_running() && (!path.exists() || is_private(path));
+        files.applied.take_if(|locator| locator.pid_file().is_some_and(is_unusable));
+        if files.applied.is_none() {
             self.warn(
                 "no readable pid file was found, so vipward cannot detect a change that has not been loaded; give the \
                  load balancer a pid file in /run, and set `consistency.applied` (docs/consistency.md)",
@@ -52,9 +56,31 @@ impl Subject<'_> {
         files
     }
 
+    fn select_files(&self, directory: Option<&Path>) -> Recommendation {
+        let container = self.balancer.and_then(|balancer| balancer.container.as_ref());
+        let applied = self.balancer.and_then(Balancer::locator);
+
+        if let Some(directory) = directory {
+            let mount = container.and_then(|container| container.mounts.containing(directory));
+            let applied =
+                mount.map(|mount| Locator::Container { mount: mount.source.clone() }).or(applied);
+            return Recommendation {
+                applied,
+                ..Recommendation::for_directory(directory, self.proxy.usual_directories())
+            };
+        }
+
+        match self.balancer.and_then(|balancer| balancer.files.recommendation(balancer.proxy)) {
+            Some(files) => Recommendation { applied, ..files },
+            None if container.is_some() => Recommendation::default(),
+            None => Recommendation::new(self.proxy),
+        }
+    }
+
     /// Excludes the files that the service cannot read, except those that the load balancer uses.
     fn handle_unreadable(&mut self, files: &mut Recommendation, mut settings: Settings) {
         settings.wanted.files = files.patterns();
+        settings.wanted.applied.clone_from(&files.applied);
         let unreadable = ServiceUnit::read().unreadable_files(&settings).unwrap_or_else(|why| {
             self.warn(&format!("the service's access to the files was not tested: {why}"));
             Vec::new()
@@ -87,17 +113,21 @@ impl Subject<'_> {
         }
     }
 
-    fn warn_about_sandbox(&mut self, balancer: &Balancer) {
-        for (directory, setting) in SANDBOXED {
-            let mut used = balancer.files.inputs().chain(&balancer.pid_file);
-            if let Some(file) = used.find(|it| it.starts_with(directory)) {
-                self.warn(&format!(
-                    "the service's sandbox hides {}; on each load balancer, run `sudo systemctl edit vipward`, and add \
-                     `{setting}` under `[Service]`",
-                    file.display()
-                ));
-            }
+    fn warn_about_hidden_files(
+        &mut self,
+        Balancer { files, pid_file, .. }: &Balancer,
+        directory: Option<&Path>,
+    ) {
+        let used = files.inputs().chain(pid_file).map(PathBuf::as_path).chain(directory);
+        let mut warnings: Vec<_> =
+            used.filter_map(sandbox_warning).take(MAX_HIDDEN_FILES).collect();
+
+        if !ServiceUnit::read().reads_all_files() {
+            let private =
+                files.server_certificates.iter().filter(|path| path.is_dir() && is_private(path));
+            warnings.extend(private.map(|path| unlisted_certificates_warning(path)));
         }
+        warnings.iter().for_each(|warning| self.warn(warning));
     }
 }
 
@@ -108,7 +138,9 @@ fn node_specific_lines(balancer: &Balancer, config: &Config, me: NodeId) -> Vec<
     let peers: Vec<_> = config.nodes.iter().filter_map(address).filter(|it| *it != own).collect();
 
     let mut lines = NodeLines::default();
-    for content in balancer.files.parsed.iter().flat_map(|it| read_regular_file(it)) {
+    for content in
+        balancer.files.parsed.iter().flat_map(|path| read_regular(path, balancer.files.links))
+    {
         lines.read(&content, own, &peers);
     }
     lines.ignore()

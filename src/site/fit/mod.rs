@@ -6,6 +6,7 @@
 //! ```
 
 mod checks;
+mod choice;
 mod comparative;
 mod files;
 mod node_lines;
@@ -18,13 +19,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 pub(crate) use checks::CheckTable;
+pub(crate) use choice::{choose, second_program, trace_published_ports};
 pub(crate) use comparative::omitted_check_warning;
 pub(crate) use files::access_warning;
 pub(crate) use probe::Probe;
-pub(crate) use summary::{headline, incomplete, why_unknown};
+pub(crate) use summary::{headline, incomplete, second_program_warning, why_unknown};
 use vipward_config::Config;
 use vipward_core::{NodeId, Timestamp};
-use vipward_discovery::{Balancer, Discovery, Frontend, Listener, Protocol, Proxy, Purpose};
+use vipward_discovery::{Balancer, Frontend, Listener, Protocol, Proxy, Purpose};
 use vipward_manifest::printable;
 use vipward_sys::clock;
 
@@ -78,7 +80,12 @@ impl<'a> Subject<'a> {
         subject
     }
 
-    /// A load balancer of which only a loopback address is known, as with a container.
+    /// A second program on the VIP. The daemon does not examine it, and relies on the written checks.
+    pub(crate) fn second(balancer: &'a Balancer, destinations: Vec<IpAddr>) -> Self {
+        Self { balancer: None, ..Self::discovered(balancer, destinations, None) }
+    }
+
+    /// A load balancer of which only a loopback address is known.
     pub(crate) fn behind(proxy: Proxy, mut address: SocketAddr, destinations: Vec<IpAddr>) -> Self {
         if TcpStream::connect_timeout(&address, request::TIMEOUT).is_err() {
             return Self::new(proxy, Vec::new(), destinations);
@@ -154,21 +161,6 @@ impl<'a> Subject<'a> {
             self.warn(&format!("{program} is not listening on {address}, so the VIP's clients would be refused; add `{line}`"));
         }
     }
-}
-
-/// The instance that is most likely to receive the clients, if several are running.
-pub(crate) fn choose<'a>(
-    found: &'a Discovery,
-    proxy: Option<Proxy>,
-    port: Option<u16>,
-    destinations: &[IpAddr],
-) -> Option<&'a Balancer> {
-    let candidates =
-        found.balancers.iter().filter(|it| proxy.is_none_or(|proxy| proxy == it.proxy));
-    candidates.min_by_key(|it| {
-        let ports = Ports::of(&it.listeners, destinations).tcp;
-        (!ports.contains(&port.unwrap_or(80)), !ports.contains(&443), ports.is_empty())
-    })
 }
 
 /// The load balancer of `config` that has one of this machine's addresses.

@@ -8,6 +8,7 @@ use vipward_config::VipProbe;
 use vipward_discovery::{Listener, Protocol};
 use vipward_sys::http::HttpTarget;
 
+use super::choice::PUBLIC_PORTS;
 use super::request::{Failure, Request};
 use super::{Subject, may_speak_http};
 use crate::site::{client_address, port_ranges};
@@ -15,7 +16,6 @@ use crate::site::{client_address, port_ranges};
 /// The ports on which the backends of a TCP listener usually serve HTTP and HTTPS.
 const HTTP_PORTS: [u16; 2] = [80, 8080];
 const HTTPS_PORTS: [u16; 3] = [443, 6443, 8443];
-const PUBLIC_PORTS: [u16; 2] = [80, 443];
 /// The statuses that a probe of `/` accepts. An edit can make that page a redirect, a login or a 404, which is no outage.
 const ROOT_STATUSES: RangeInclusive<u16> = 200..=499;
 const DEFAULT_STATUSES: RangeInclusive<u16> = 200..=399;

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vipward_discovery::{Balancer, Discovery, Listener, Protocol, Purpose};
-use vipward_manifest::{Recommendation, printable};
+use vipward_manifest::{Patterns, Recommendation, exclusion, printable, toml_string};
 
 use super::{CheckTable, Probe, Subject};
-use crate::site::port_ranges;
+use crate::site::{container, port_ranges};
 
-pub(crate) fn headline(Balancer { name, pid, files, .. }: &Balancer) -> String {
+pub(crate) fn headline(Balancer { name, pid, files, container, .. }: &Balancer) -> String {
     let main =
         files.main.as_ref().map_or("an unknown configuration".into(), |it| it.to_string_lossy());
-    printable(&format!("{name} (process {pid}) with {main}"))
+    let place = if container.is_some() { ", in a container" } else { "" };
+    printable(&format!("{name} (process {pid}{place}) with {main}"))
 }
 
 /// A warning if parts of the load balancer are unknown.
@@ -19,6 +20,15 @@ pub(crate) fn incomplete(Balancer { name, unknown, .. }: &Balancer) -> Option<St
     let reasons = unknown.join("; ");
     (!reasons.is_empty())
         .then(|| printable(&format!("{name} may have further files and listeners: {reasons}")))
+}
+
+/// The warning about a checked program beside the one whose reloads `consistency.applied` follows.
+pub(crate) fn second_program_warning(Balancer { name, files, .. }: &Balancer) -> Option<String> {
+    Some(printable(&format!(
+        "{name} is checked too, but its files are not compared; add them to `consistency.files` on every node, and reload \
+         both programs after a change, or accept this with {}",
+        toml_string(&exclusion(files.main.as_ref()?))
+    )))
 }
 
 /// Why no suitable load balancer was discovered.
@@ -45,14 +55,25 @@ impl Subject<'_> {
 
         let mut lines = vec![format!("Found {}", headline(balancer))];
         lines.extend(balancer.unit().map(|it| format!("unit: {it}")));
-        lines.extend(files.pid_file.iter().map(|it| format!("pid file: {}", it.display())));
+        lines.extend(files.applied.iter().map(|locator| {
+            format!("{}: {}", locator.key().replace('_', " "), locator.path().display())
+        }));
         lines.extend(
             ports
                 .iter()
                 .map(|(kind, ports)| format!("port {}: {kind}", port_ranges(ports).join(", "))),
         );
 
-        lines.push(format!("compared: {}", files.compared.join(", ")));
+        let compared = if files.compared.is_empty() {
+            "no files".to_owned()
+        } else {
+            files.compared.join(", ")
+        };
+        lines.push(format!("compared: {compared}"));
+        lines.extend(container::sync_summary(
+            balancer,
+            &Patterns::parse(&files.patterns()).unwrap_or_default(),
+        ));
         lines.extend(checks.iter().map(|it| format!("check {}: {}", it.name, it.target())));
         if !self.monitored_tls_ports.is_empty() {
             lines.push(format!(

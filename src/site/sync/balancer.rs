@@ -1,6 +1,5 @@
 //! Tests and reloads the local load balancer, with configured or discovered commands.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -11,20 +10,21 @@ use tokio_util::sync::CancellationToken;
 use vipward_config::CheckKind;
 use vipward_discovery::{Balancer as Instance, Discovery, Proxy};
 use vipward_host::consistency::run_repair_command;
-use vipward_manifest::{ExternalInputs, Patterns, RawScanSettings, Scanner, Settings, Variables};
+use vipward_manifest::{
+    ExternalInputs, Locator, Patterns, RawScanSettings, Scanner, Settings, Variables,
+};
 use vipward_sys::quoting::shell_line;
 
 use super::apply::INTERRUPTED;
 use super::settings::LocalFile;
 use crate::site::config_test::{COMMAND_TIMEOUT, ConfigTest};
-use crate::site::error_log;
+use crate::site::{container, error_log};
 
 /// The time for new workers to appear after a reload command, in addition to twice the duration of the test.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the new workers must stay. A worker of HAProxy can start, and then reject the files.
 const STABLE_PERIOD: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const KNOWN_PROGRAMS: [&str; 4] = ["nginx", "openresty", "tengine", "haproxy"];
 
 /// How to load new files, as determined before any file is changed.
 #[derive(Clone, Deserialize, Serialize)]
@@ -33,7 +33,8 @@ pub(super) struct Balancer {
     #[serde(skip)]
     test: Option<ConfigTest>,
     reload: Reload,
-    pid_file: Option<PathBuf>,
+    #[serde(rename = "pid_file")]
+    locator: Option<Locator>,
     /// Where the load balancer reports a rejected reload.
     error_log: String,
 }
@@ -42,7 +43,10 @@ pub(super) struct Balancer {
 #[serde(rename_all = "kebab-case")]
 enum Reload {
     Command(Vec<String>),
-    Signal { pid_file: PathBuf },
+    Signal {
+        #[serde(rename = "pid_file")]
+        locator: Locator,
+    },
 }
 
 impl Balancer {
@@ -54,34 +58,41 @@ impl Balancer {
     ) -> Option<Self> {
         let configured =
             |key: &str| Vec::<String>::deserialize(&local.shared["consistency"][key]).ok();
-        let configured_pid_file = local.config.consistency.pid_file.as_deref();
-        let pid_file =
-            configured_pid_file.map(Path::to_owned).or_else(|| instance?.pid_file.clone());
+        let settings = &local.config.consistency;
+        let locator = settings.applied.clone().or_else(|| instance?.locator());
+        let needs_restart = instance
+            .is_some_and(|instance| container::needs_restart(instance, &settings.patterns()));
 
         let reload = match (configured("pull_reload"), instance) {
             (Some(command), _) => Reload::Command(command),
-            (None, Some(instance)) => discovered_reload(instance, pid_file.clone())?,
+            (None, Some(_)) if needs_restart => return None,
+            (None, Some(instance)) => discovered_reload(instance, locator.clone())?,
             (None, None) => systemctl("reload-or-restart", &configured_unit(local)?),
         };
         let test = configured("pull_test").map(ConfigTest::configured);
-        let test = test.or_else(|| ConfigTest::discovered(instance?));
+        let test = test.or_else(|| ConfigTest::discovered(instance.filter(|_| !needs_restart)?));
 
         if test.is_none() {
-            warnings.push("no running load balancer was found, so the files are not tested before they are loaded".into());
+            let reason = if instance.is_some() {
+                "`consistency.pull_test` is not set"
+            } else {
+                "no running load balancer was found"
+            };
+            warnings.push(format!("{reason}, so the files are not tested before they are loaded"));
         }
-        if pid_file.is_none() {
+        if locator.is_none() {
             warnings.push("without `consistency.applied`, only the reload command can report a rejected reload".into());
         }
 
-        Some(Self { test, reload, pid_file, error_log: error_log(instance) })
+        Some(Self { test, reload, locator, error_log: error_log(instance) })
     }
 
     /// The test and the reload, as text for the operator.
     pub(super) fn commands(&self) -> impl Iterator<Item = String> {
         let reload = match &self.reload {
             Reload::Command(command) => shell_line(command),
-            Reload::Signal { pid_file } => {
-                format!("(a reload signal to the process in {})", pid_file.display())
+            Reload::Signal { locator } => {
+                format!("(a reload signal to the process of {})", locator.path().display())
             }
         };
         self.test.iter().map(ToString::to_string).chain([reload])
@@ -106,7 +117,7 @@ impl Balancer {
         self.request_reload()
             .await
             .map_err(|error| anyhow!("{error:#}; see {}", self.error_log))?;
-        if self.pid_file.is_none() {
+        if self.locator.is_none() {
             return Ok(());
         }
 
@@ -132,10 +143,10 @@ impl Balancer {
             Reload::Command(command) => {
                 run_repair_command(command, COMMAND_TIMEOUT).await.map_err(anyhow::Error::msg)
             }
-            Reload::Signal { pid_file } => {
+            Reload::Signal { locator } => {
                 let discovery = Discovery::run();
                 let instance =
-                    discovery.by_pid_file(pid_file).context("the load balancer is not running")?;
+                    discovery.find(locator).context("the load balancer is not running")?;
 
                 let signal =
                     if instance.proxy == Proxy::Nginx { Signal::HUP } else { Signal::USR2 };
@@ -153,7 +164,7 @@ impl Balancer {
             files: Vec::new(),
             ignore: Vec::new(),
             digest_only: Vec::new(),
-            pid_file: self.pid_file.clone(),
+            applied: self.locator.clone(),
             variables: Variables { node: String::new(), links: Vec::new() },
         });
 
@@ -164,24 +175,30 @@ impl Balancer {
     }
 }
 
-/// Any user can start a program named nginx, so without a pid file, only root's instances count.
-pub(super) fn running_instance(pid_file: Option<&Path>, compared: &Patterns) -> Option<Instance> {
+/// Any user can start a program named nginx, so without `applied`, only root's instances count.
+pub(super) fn running_instance(locator: Option<&Locator>, compared: &Patterns) -> Option<Instance> {
     let discovery = Discovery::run();
     let is_compared = |it: &Instance| it.files.parsed.iter().any(|path| compared.matches(path));
 
-    match pid_file {
-        Some(pid_file) => discovery.by_pid_file(pid_file).cloned(),
-        None => discovery.balancers.into_iter().find(|it| it.uid == 0 && is_compared(it)),
+    match locator {
+        Some(locator) => discovery.find(locator).cloned(),
+        None => discovery
+            .balancers
+            .into_iter()
+            .find(|it| it.uid == 0 && it.container.is_none() && is_compared(it)),
     }
 }
 
 /// A running load balancer is never restarted, because that would end its connections.
-fn discovered_reload(instance: &Instance, pid_file: Option<PathBuf>) -> Option<Reload> {
-    match instance.unit().filter(|unit| has_property(unit, "CanReload", "yes")) {
+fn discovered_reload(instance: &Instance, locator: Option<Locator>) -> Option<Reload> {
+    match instance
+        .unit()
+        .filter(|unit| instance.container.is_none() && has_property(unit, "CanReload", "yes"))
+    {
         Some(unit) => Some(systemctl("reload", &unit)),
-        None => pid_file
-            .filter(|_| instance.reloads_on_signal)
-            .map(|pid_file| Reload::Signal { pid_file }),
+        None => {
+            locator.filter(|_| instance.reloads_on_signal).map(|locator| Reload::Signal { locator })
+        }
     }
 }
 
@@ -191,10 +208,10 @@ fn configured_unit(local: &LocalFile) -> Option<String> {
         let CheckKind::Unit { name } = &check.kind else { return None };
         Some(name.as_str())
     });
-    let pid_file = local.config.consistency.pid_file.as_deref();
+    let pid_file = local.config.consistency.pid_file();
     let mut names = checked.chain(pid_file.and_then(|path| path.file_stem()?.to_str()));
 
-    let is_balancer = |name: &str| KNOWN_PROGRAMS.iter().any(|program| name.starts_with(program));
+    let is_balancer = |name: &str| Proxy::suggested_by(name).is_some();
     names
         .find(|name| is_balancer(name) && has_property(name, "UnitFileState", "enabled"))
         .map(str::to_owned)

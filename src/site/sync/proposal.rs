@@ -216,7 +216,7 @@ impl<'a> Source<'a> {
             return Ok((no_files(context)?, None));
         }
 
-        let settings = vipward_manifest::Settings { pid_file: None, ..(*context.settings).clone() };
+        let settings = vipward_manifest::Settings { applied: None, ..(*context.settings).clone() };
         let scanned = Scanner::new(settings).scan(&ExternalInputs::default());
         let (plan, omitted) =
             files::plan(scanned, &self.manifests, &context, &local.path, self.name)?;
@@ -225,7 +225,7 @@ impl<'a> Source<'a> {
         report.not_copied.extend(omitted);
 
         let compared = &context.settings.files;
-        let instance = running_instance(local.config.consistency.pid_file.as_deref(), compared);
+        let instance = running_instance(local.config.consistency.applied.as_ref(), compared);
         report.warnings.extend(self.warnings());
         if let Some(instance) = &instance {
             report.warnings.extend(files::uncompared_warning(&instance.files, compared));
@@ -261,6 +261,11 @@ impl<'a> Source<'a> {
 
         for root in preview.roots() {
             trust::require_closed_to_daemon(Path::new(&root))?;
+            if let Some(container) =
+                instance.as_ref().and_then(|instance| instance.container.as_ref())
+            {
+                trust::require_closed_to_container(Path::new(&root), container)?;
+            }
         }
         Ok((preview, Some(balancer)))
     }

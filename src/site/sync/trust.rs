@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use vipward_discovery::Container;
 use vipward_manifest::Accounts;
 use vipward_sys::quoting::shell_word;
 
@@ -49,6 +50,19 @@ pub(super) fn require_closed_to_daemon(directory: &Path) -> Result<()> {
             "the user {SERVICE_USER} can write to {}, and could replace the files that a sync stages; remove that \
              permission",
             found.display()
+        ),
+    }
+}
+
+/// Fails if the container could replace `directory` with a link while the sync is running.
+pub(super) fn require_closed_to_container(directory: &Path, container: &Container) -> Result<()> {
+    let parent = directory.parent().unwrap_or(directory);
+    match container.volumes().find(|mount| mount.is_writable && parent.starts_with(&mount.source)) {
+        None => Ok(()),
+        Some(mount) => bail!(
+            "the container could redirect a sync by replacing {}; mount {} read-only",
+            directory.display(),
+            mount.source.display()
         ),
     }
 }

@@ -52,8 +52,12 @@ pub(crate) struct RawConsistency {
 pub(crate) struct RawApplied {
     /// The load balancer's pid file. An edit to any of the `files` counts as a configuration difference until the load
     /// balancer reloads or restarts.
-    #[schemars(required, extend("x-kind" = Kind::Path))]
+    #[schemars(extend("x-kind" = Kind::Path))]
     pub pid_file: Option<PathBuf>,
+    /// Replaces `pid_file` if the load balancer is in a container: the host's path of a file or directory that only this
+    /// container mounts. Symbolic links among the `files` are then compared, but not followed.
+    #[schemars(extend("x-kind" = Kind::Path))]
+    pub container_mount: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]

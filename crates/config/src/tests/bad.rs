@@ -690,6 +690,9 @@ fn invalid_consistency_settings() {
         ("files = [\"etc/nginx/**\"]", "consistency.files[0]: ", ""),
         ("files = [\"/etc/**\"]\nignore = [\"(\"]", "consistency.ignore[0]: ", "unclosed"),
         ("files = [\"/etc/x\"]\napplied = { pid_file = \"nginx.pid\" }", "consistency.", "pid"),
+        ("applied = { container_mount = 'edge' }", "consistency.", "absolute"),
+        ("applied = { pid_file = '/a', container_mount = '/b' }", "consistency.", "exactly one"),
+        ("applied = {}", "consistency.", "exactly one"),
         ("repair = \"pull\"", "consistency.repair: ", "list the files"),
         ("commands = [\"nginx '-V\"]", "consistency.commands[0]: ", ""),
     ];

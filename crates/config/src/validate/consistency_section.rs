@@ -1,6 +1,6 @@
 //! Validates `[consistency]`: glob patterns, regular expressions and commands.
 
-use vipward_manifest::{RawScanSettings, Settings, Variables};
+use vipward_manifest::{Locator, RawScanSettings, Settings, Variables};
 
 use super::super::problem::Diagnostics;
 use super::super::raw::{RawConfig, RawRepair};
@@ -30,11 +30,19 @@ pub(super) fn consistency(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Opt
         }
     };
 
+    let applied = raw.applied.clone().unwrap_or_default();
+    if raw.applied.is_some() && applied.pid_file.is_some() == applied.container_mount.is_some() {
+        diagnostics.error(
+            "consistency.applied",
+            "requires either pid_file or container_mount; set exactly one",
+        );
+    }
+
     let wanted = RawScanSettings {
         files: raw.files.clone(),
         ignore: raw.ignore.clone(),
         digest_only: raw.digest_only.clone(),
-        pid_file: raw.applied.as_ref().and_then(|applied| applied.pid_file.clone()),
+        applied: Locator::new(applied.pid_file, applied.container_mount),
         // The variables' values do not affect whether the patterns are valid.
         variables: Variables { node: "node".to_owned(), links: Vec::new() },
     };
@@ -61,7 +69,7 @@ pub(super) fn consistency(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Opt
         ignore: raw.ignore.clone(),
         commands,
         packages: raw.packages.clone(),
-        pid_file: wanted.pid_file,
+        applied: wanted.applied,
         last_resort: raw.last_resort,
         repair,
     })

@@ -7,14 +7,17 @@ pub(crate) mod syntax;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use vipward_manifest::MainProcess;
+use vipward_sys::procfs;
+
 use self::paths::Paths;
 use self::sections::Sections;
 use crate::files::resolve;
-use crate::process::Process;
+use crate::process::{cannot_resolve, working_directory};
 use crate::reader::Reader;
 use crate::unit_environment;
 
-pub(crate) fn read(process: &Process, reader: &mut Reader) {
+pub(crate) fn read(process: &MainProcess, reader: &mut Reader) {
     let values = |option: &'static str| {
         let pairs = process.words.iter().zip(process.words.iter().skip(1));
         pairs.filter(move |(word, _)| *word == option).map(|(_, value)| value)
@@ -23,33 +26,35 @@ pub(crate) fn read(process: &Process, reader: &mut Reader) {
     let sources: Vec<&String> = values("-f").chain(trailing).collect();
 
     // A process without a master has entered its chroot since it read the files.
-    let environment = process.environment();
+    let pid = process.process.pid;
+    let environment = procfs::environment(pid);
     let initial = environment.get("PWD").map(PathBuf::from);
-    let has_sources = |it: &PathBuf| sources.iter().all(|source| it.join(source).exists());
+    let has_sources =
+        |it: &PathBuf| sources.iter().all(|source| reader.view.exists(&it.join(source)));
     let directory = match values("-C").next() {
         Some(directory) => resolve(&initial.unwrap_or_else(|| "/".into()), directory),
-        None if process.children.is_empty() => {
-            initial.filter(has_sources).unwrap_or_else(|| process.directory())
+        None if process.process.workers().is_empty() => {
+            initial.filter(has_sources).unwrap_or_else(|| working_directory(process))
         }
-        None => process.directory(),
+        None => working_directory(process),
     };
 
     reader.test_arguments = vec!["-c".into(), "-C".into(), directory.display().to_string()];
     reader.test_arguments.extend(values("-L").flat_map(|name| ["-L".into(), name.clone()]));
     reader.has_master = process.words.iter().any(|it| it.starts_with("-W"));
 
-    let mut lacks_environment = environment.is_empty();
+    let mut lacks_environment = environment.is_empty() && process.mounts.is_none();
     let mut parser = Parser::new(&directory, environment);
     for source in sources {
         let given = Path::new(values("-C").next().map_or("", String::as_str)).join(source);
-        if process.cannot_resolve(&given) {
+        if cannot_resolve(process, &given) {
             reader.report_relative(&given.to_string_lossy());
             continue;
         }
 
         let source = resolve(&directory, source);
         let shown = source.display().to_string();
-        let files = match source.is_dir() {
+        let files = match reader.view.is_dir(&source) {
             true => reader.expand(&format!("{}/*.cfg", glob::Pattern::escape(&shown))),
             false => vec![source],
         };
@@ -58,7 +63,7 @@ pub(crate) fn read(process: &Process, reader: &mut Reader) {
         for file in files {
             let text = reader.read(&file).unwrap_or_default();
             if lacks_environment && (text.contains('$') || text.contains("setenv")) {
-                parser.environment = unit_environment::read(process.pid);
+                parser.environment = unit_environment::read(pid);
                 lacks_environment = false;
             }
             parser.text(&file, &text, reader);

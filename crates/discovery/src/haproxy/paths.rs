@@ -1,5 +1,6 @@
 //! Finds the files that HAProxy's configuration names. HAProxy reads them all at a reload, before it enters its chroot.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::Site;
@@ -20,7 +21,9 @@ const FILE_KEYWORDS: [&str; 9] = [
 ];
 /// The extensions of the files that are renewed with a certificate.
 const CERTIFICATE_COMPANIONS: [&str; 4] = ["key", "issuer", "ocsp", "sctl"];
-const MAX_NAMES: usize = 16;
+/// How many names are taken from host maps, and in total.
+const MAX_MAPPED_NAMES: usize = 16;
+const MAX_NAMES: usize = 256;
 
 /// The directories in which relative paths start.
 pub(super) struct Paths {
@@ -139,20 +142,32 @@ impl Paths {
             files.certificates.insert(path.clone());
 
             // A name such as `@system-ca` is not a file.
-            if is_chain || !path.try_exists().unwrap_or(true) {
+            if is_chain || name.starts_with('@') || !reader.view.may_exist(&path) {
                 continue;
             }
-            match path.read_dir() {
-                Ok(entries) => trusted.extend(entries.flatten().map(|entry| entry.path())),
+            match reader.view.list(&path) {
+                Ok(entries) => trusted.extend(entries),
                 Err(_) => trusted.extend([path]),
             }
         }
     }
 
     fn certificate(&mut self, base: &Path, path: &str, reader: &mut Reader) {
+        // A reference to a `crt-store`, or an unresolved variable, is no path.
+        let is_literal = !path.contains(['@', '$']);
         let path = resolve(&base.join(&self.certificate_base), path);
 
-        let entries = path.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+        let entries = reader.view.list(&path);
+        let may_be_directory =
+            reader.view.is_dir(&path) || path.extension().is_none_or(|ending| ending == "d");
+        if is_literal
+            && may_be_directory
+            && entries.as_ref().is_err_and(|error| error.kind() != ErrorKind::NotADirectory)
+        {
+            reader.files.unlisted_certificates.insert(path.clone());
+        }
+
+        let entries = entries.into_iter().flatten();
         for file in
             entries.chain([path.clone()]).filter(|it| it.extension().is_some_and(|it| it == "pem"))
         {
@@ -164,7 +179,7 @@ impl Paths {
         reader
             .files
             .server_certificates
-            .extend(companions.into_iter().filter(|file| file.exists()));
+            .extend(companions.into_iter().filter(|file| reader.view.exists(file)));
         reader.files.server_certificates.insert(path.clone());
 
         // HAProxy also loads a key beside the certificate.
@@ -172,7 +187,8 @@ impl Paths {
     }
 
     fn suggest(&mut self, name: &str, certificate: Option<&str>) {
-        if name.contains('.') && self.names.len() < MAX_NAMES {
+        let limit = if certificate.is_some() { MAX_NAMES } else { MAX_MAPPED_NAMES };
+        if name.contains('.') && self.names.len() < limit {
             self.names.extend(Site::new(name, certificate));
         }
     }
@@ -181,7 +197,8 @@ impl Paths {
 /// Records a parsed file. If there is no such file, the word has a different meaning, or is in an inactive branch.
 fn parsed(base: &Path, path: &str, reader: &mut Reader) -> Option<PathBuf> {
     let file = resolve(base, path.trim_start_matches("opt@").trim_start_matches("file@"));
-    if file.is_dir() || !file.try_exists().unwrap_or(true) {
+    let is_plain_word = !path.contains(['/', '.']) && reader.view.locate(&file).is_none();
+    if is_plain_word || reader.view.is_dir(&file) || !reader.view.may_exist(&file) {
         if path.contains('$') {
             reader.report(format!("cannot resolve the variable in {path}"));
         }

@@ -11,6 +11,8 @@ use crate::reader::Reader;
 use crate::{Frontend, HEALTH_LISTENER, Protocol, Purpose, Site};
 
 const MAX_INCLUDE_DEPTH: usize = 16;
+/// Where the main file of the usual images includes the sites.
+const IMAGE_SITES: &str = "/etc/nginx/conf.d";
 const MAX_NAMES_PER_SERVER: usize = 2;
 /// The blocks whose lines are data, and may look like any directive.
 const TABLES: [&str; 5] = ["map", "geo", "types", "split_clients", "charset_map"];
@@ -39,6 +41,11 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
     };
     parser.text(command_line);
     parser.file(main);
+
+    let view = &parser.reader.view;
+    if view.locate(main).is_none() && view.is_dir(IMAGE_SITES.as_ref()) {
+        parser.text(&format!("http {{ include {IMAGE_SITES}/*.conf; }}"));
+    }
 
     for declared in &mut parser.reader.declared {
         declared.frontend.counts_requests = parser.limits_requests;
@@ -204,7 +211,7 @@ impl Parser<'_> {
 
         // A path with variables is resolved for each request, and a script may be found through a search path.
         let resolved = resolve(base, path);
-        if !path.contains('$') && resolved.try_exists().unwrap_or(true) {
+        if !path.contains('$') && self.reader.view.may_exist(&resolved) {
             set.insert(resolved.clone());
             certificates.file(name, resolved, files);
         }

@@ -10,20 +10,33 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
+use vipward_manifest::MainProcess;
+use vipward_sys::procfs;
+
 use crate::files::resolve;
-use crate::process::Process;
+use crate::process::{cannot_resolve, working_directory};
 use crate::reader::Reader;
 
 /// The start of the string that `nginx -V` prints.
 const BUILD_MARKER: &[u8] = b"configure arguments:";
 const MAX_PROGRAM_BYTES: u64 = 64 << 20;
+/// The prefix and the main file of the usual images.
+const IMAGE_LAYOUTS: [(&str, &str); 4] = [
+    ("/etc/nginx", "/etc/nginx/nginx.conf"),
+    ("/etc/angie", "/etc/angie/angie.conf"),
+    ("/usr/local/nginx", "/usr/local/nginx/conf/nginx.conf"),
+    ("/usr/local/openresty/nginx", "/usr/local/openresty/nginx/conf/nginx.conf"),
+];
 const TEMPORARY_DIRECTORIES: [&str; 5] = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
 
-pub(crate) fn read(process: &Process, program: Option<&Path>, reader: &mut Reader) {
+pub(crate) fn read(process: &MainProcess, program: Option<&Path>, reader: &mut Reader) {
     let given = options(&process.words);
-    let Some(build) =
-        program.and_then(build_options).or_else(|| given.contains_key(&'c').then(BTreeMap::new))
-    else {
+    let build = match process.mounts {
+        Some(_) => build_options(&procfs::path(process.process.pid, "exe"))
+            .or_else(|| Some(image_layout(reader))),
+        None => program.and_then(build_options),
+    };
+    let Some(build) = build.or_else(|| given.contains_key(&'c').then(BTreeMap::new)) else {
         return reader.report("cannot read the default paths from the program's file");
     };
 
@@ -34,11 +47,11 @@ pub(crate) fn read(process: &Process, program: Option<&Path>, reader: &mut Reade
 
     let prefix = setting('p', "--prefix", "/usr/local/nginx");
     let main = setting('c', "--conf-path", "conf/nginx.conf");
-    if process.cannot_resolve(&Path::new(&prefix).join(&main)) {
+    if cannot_resolve(process, &Path::new(&prefix).join(&main)) {
         return reader.report_relative(&prefix);
     }
 
-    let prefix = resolve(&process.directory(), &prefix);
+    let prefix = resolve(&working_directory(process), &prefix);
     let main = resolve(&prefix, &main);
 
     reader.has_master = true;
@@ -91,4 +104,11 @@ fn build_options(program: &Path) -> Option<BTreeMap<String, String>> {
     let words = shlex::split(String::from_utf8_lossy(&string).trim_end_matches('\0'))?;
     let pairs = words.iter().filter_map(|word| word.split_once('='));
     Some(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+}
+
+/// Replaces the build options of a container's program, which only root may read, with the layout that is mounted.
+fn image_layout(reader: &Reader) -> BTreeMap<String, String> {
+    let mounted = IMAGE_LAYOUTS.into_iter().find(|(_, main)| reader.view.exists(main.as_ref()));
+    let (prefix, main) = mounted.unwrap_or(IMAGE_LAYOUTS[0]);
+    [("--prefix".into(), prefix.into()), ("--conf-path".into(), main.into())].into()
 }

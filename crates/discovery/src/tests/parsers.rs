@@ -3,7 +3,7 @@
 use vipward_test_support::fuzz::fuzz_parser;
 
 use super::Tree;
-use crate::{Protocol, balancer, nginx, unit_environment};
+use crate::{Protocol, nginx, unit_environment};
 
 const NGINX: &str = r#"
 http {
@@ -118,13 +118,6 @@ fn the_options_in_a_process_title_may_contain_spaces() {
     assert_eq!((&*options[&'g'], &*options[&'c']), ("daemon on; pid a-b;", "/my site/a.conf"));
 }
 
-#[test]
-fn only_a_system_service_is_a_unit() {
-    assert_eq!(balancer::system_service("0::/system.slice/edge@1.service"), Some("edge@1.service"));
-    assert_eq!(balancer::system_service("0::/user.slice/user@1.service/nginx.service"), None);
-    assert_eq!(balancer::system_service("0::/system.slice/a b.service"), None);
-}
-
 const ENVIRONMENT_FILE: &str = "#A=3\n B = \"4 5\"\r\n;C=6\nD='unfinished\nE=7\n";
 
 #[test]
@@ -163,4 +156,19 @@ fn fuzz_load_balancer_configurations() {
             assert!(declared.frontend.sites.iter().all(|it| !it.name.contains(['"', ' ', '/'])));
         }
     });
+}
+
+#[test]
+fn every_certificate_in_a_directory_gets_a_server_name() {
+    let tree = Tree::new(&[
+        ("main", "frontend web\n bind :443 ssl crt certs/ crt hidden/"),
+        ("certs/notes", ""),
+    ]);
+    for number in 0..20 {
+        std::fs::write(tree.path(&format!("certs/{number}.example.pem")), "").unwrap();
+    }
+
+    let reader = tree.read_haproxy("main");
+    assert_eq!(reader.declared[0].frontend.sites.len(), 20);
+    assert_eq!(reader.files.unlisted_certificates, [tree.path("hidden")].into());
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use vipward_manifest::Locator;
 use vipward_test_support::namespace::{ip, isolated};
 
 use super::Tree;
@@ -27,7 +28,7 @@ fn start(tree: &Tree, command: &mut Command) -> (Running, Balancer) {
     for _ in 0..200 {
         std::thread::sleep(Duration::from_millis(100));
         if let Some(found) = Discovery::run()
-            .by_pid_file(&tree.path("pid"))
+            .find(&Locator::PidFile(tree.path("pid")))
             .filter(|it| it.pid_file.is_some() && !it.listeners.is_empty())
         {
             assert!(found.unknown.is_empty(), "{found:#?}");

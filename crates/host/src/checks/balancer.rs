@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use vipward_config::{Check, CheckKind};
 use vipward_core::CheckEffect;
-use vipward_discovery::{Activity, Balancer, Listener, Proxy};
+use vipward_discovery::{Activity, Balancer, Listener, Proxy, Purpose};
 use vipward_sys::http::HttpClient;
 use vipward_sys::tcp_table;
 
@@ -45,7 +45,7 @@ impl Review {
 
         let health = health_listener(check, &balancer);
         if let (Some(address), Ok(())) = (health, &result) {
-            result = request(address, check.timeout).await;
+            result = request(&balancer, address, check.timeout).await;
         }
 
         let unresponsive = match &result {
@@ -115,11 +115,33 @@ pub fn health_listener(check: &Check, balancer: &Balancer) -> Option<SocketAddr>
         .find_map(Listener::loopback_address)
 }
 
-/// Only a timeout is a failure. A connection is refused during a restart, and after the listener has been removed.
-async fn request(address: SocketAddr, limit: Duration) -> Result<(), CheckError> {
+/// A refused connection alone is no failure, because the operator may have removed the health listener.
+async fn request(
+    balancer: &Balancer,
+    address: SocketAddr,
+    limit: Duration,
+) -> Result<(), CheckError> {
     let Ok(target) = format!("http://{address}/").parse() else { return Ok(()) };
-    let response = timeout(limit, HttpClient::new(target).get()).await;
-    response.map(drop).map_err(|_| CheckError::Unresponsive(address))
+
+    match timeout(limit, HttpClient::new(target).get()).await {
+        Err(_) => Err(CheckError::Unresponsive(address)),
+        Ok(Err(_)) if has_closed_listeners(balancer).await => Err(CheckError::NotListening),
+        Ok(_) => Ok(()),
+    }
+}
+
+/// Whether every TCP listener for clients is closed, as during a graceful stop.
+async fn has_closed_listeners(balancer: &Balancer) -> bool {
+    let listing = timeout(OBSERVATION_TIMEOUT, spawn_blocking(tcp_table::listeners)).await;
+    let Ok(Ok(Ok(open))) = listing else { return false };
+
+    let is_for_clients = |listener: &&Listener| {
+        listener.is_tcp()
+            && listener.frontend.purpose == Purpose::Service
+            && !listener.frontend.is_health_listener
+    };
+    let mut services = balancer.listeners.iter().filter(is_for_clients).peekable();
+    services.peek().is_some() && services.all(|listener| !open.contains(&listener.address))
 }
 
 fn loopback_target(kind: &CheckKind) -> Option<SocketAddr> {

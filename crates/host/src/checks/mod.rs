@@ -54,6 +54,8 @@ enum CheckError {
     Timeout(Duration),
     #[error("the health listener on {0} is not responding")]
     Unresponsive(std::net::SocketAddr),
+    #[error("the process is running, but has closed its listeners")]
+    NotListening,
     #[error("{0}")]
     Http(#[from] HttpError),
     #[error("{0}")]
@@ -163,6 +165,10 @@ impl Handle {
         let Context { me, inputs, stop, tasks, .. } = &self.context;
         std::mem::replace(&mut self.running, stop.child_token()).cancel();
         self.run_now.mark_unchanged();
+        self.reasons.set_container(
+            config.consistency.applied.clone().filter(|locator| locator.mount().is_some()),
+        );
+
         let checks = config.checks_of(*me).cloned().collect();
         tasks.spawn(run(
             checks,
@@ -226,6 +232,10 @@ async fn repeat(
     bridge: watch::Receiver<BridgeStatus>,
 ) {
     let mut runner = Runner::new(check.kind.clone(), check.effect);
+    if let Runner::Process(process) = &mut runner {
+        process.set_container(reasons.container());
+    }
+
     let mut review = Review::default();
     let effect = check.effect;
     let is_fatal = effect == CheckEffect::Fatal;

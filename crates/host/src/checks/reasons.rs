@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use vipward_core::{CheckEffect, CheckId, Timestamp};
 use vipward_discovery::Balancer;
+use vipward_manifest::Locator;
 use vipward_sys::http::CertificateValidity;
 
 use super::CheckError;
@@ -20,6 +21,7 @@ pub struct FailureReasons {
     certificates: Arc<Mutex<BTreeMap<u8, CertificateValidity>>>,
     runs: Arc<Mutex<BTreeMap<u8, LastRun>>>,
     balancer: Arc<Mutex<Option<Arc<Balancer>>>>,
+    container: Arc<Mutex<Option<Locator>>>,
     /// Each check that is in its grace period holds a weak reference.
     restarts: Arc<()>,
 }
@@ -140,6 +142,15 @@ impl FailureReasons {
     /// Describes the load balancer to the checks, which must not wait for its files themselves.
     pub fn set_balancer(&self, balancer: Balancer) {
         *lock(&self.balancer) = Some(Arc::new(balancer));
+    }
+
+    /// How to find the load balancer, if it is in a container.
+    pub(super) fn container(&self) -> Option<Locator> {
+        lock(&self.container).clone()
+    }
+
+    pub(super) fn set_container(&self, container: Option<Locator>) {
+        *lock(&self.container) = container;
     }
 
     /// Marks the service as restarting, until the result is dropped.

@@ -20,6 +20,10 @@ const PLACEHOLDER: &str = "/etc/ssl/certs/ssl-cert-snakeoil.pem";
 /// Warns about each certificate that the compared files name if it is overdue for renewal, or if it is not compared
 /// itself and the node has no HTTPS check. If the load balancer `is_discovered`, the daemon needs no such check.
 pub async fn certificate_warnings(config: &Config, me: NodeId, is_discovered: bool) -> Vec<String> {
+    if config.consistency.container_mount().is_some() {
+        return Vec::new(); // The files name paths in the container.
+    }
+
     let settings =
         Settings { commands: Vec::new(), packages: Vec::new(), ..Settings::new(config, me) };
     let Ok(scan) = scan_once(&settings).await else { return Vec::new() };

@@ -74,7 +74,7 @@ impl Settings {
                 files: section.files.clone(),
                 ignore: section.ignore.clone(),
                 digest_only: section.digest_only.clone(),
-                pid_file: section.pid_file.clone(),
+                applied: section.applied.clone(),
                 variables: own.unwrap_or_else(unnamed),
             },
             commands: section.commands.clone(),

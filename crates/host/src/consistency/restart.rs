@@ -22,8 +22,8 @@ impl Settings {
     /// Blocks.
     #[must_use]
     pub fn has_balancer_restarted(&self) -> bool {
-        let Some(pid_file) = &self.wanted.pid_file else { return false };
-        self.stored_history().is_some_and(|history| history.is_of_replaced_process(pid_file))
+        let Some(locator) = &self.wanted.applied else { return false };
+        self.stored_history().is_some_and(|history| history.is_of_replaced_process(locator))
     }
 
     /// Whether the timestamps show that no compared file has been changed, added or removed since `time`. Blocks.

@@ -135,7 +135,7 @@ pub(super) async fn run<P: ManifestPeers>(
                 + (began.elapsed() * SCAN_DELAY_FACTOR).clamp(MIN_SCAN_DELAY, SCAN_INTERVAL);
             let triggers =
                 ScanTriggers { requests: &mut requests, settings: &mut changes, files: &mut seen };
-            let look = match (&rules.pid_file, inventory.is_applied()) {
+            let look = match (&rules.applied, inventory.is_applied()) {
                 (None, _) => SCAN_INTERVAL,
                 (Some(_), true) => RELOAD_POLL_INTERVAL,
                 (Some(_), false) => PENDING_RELOAD_POLL_INTERVAL,
@@ -265,7 +265,7 @@ impl Settings {
     ///
     /// [`ConsistencyError`] if the rules are invalid.
     pub fn unreadable_files(&self) -> Result<Vec<(PathBuf, String)>, ConsistencyError> {
-        let rules = vipward_manifest::Settings { pid_file: None, ..self.rules(self.me)? };
+        let rules = vipward_manifest::Settings { applied: None, ..self.rules(self.me)? };
         let manifest = Scanner::new(rules).scan(&ExternalInputs::default());
         let files = manifest.problems().filter_map(|(name, why)| match name {
             EntryName::File(path) => Some((path.into(), problem((name, why)))),

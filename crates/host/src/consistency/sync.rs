@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedMutexGuard;
 use vipward_core::NodeId;
-use vipward_manifest::Manifest;
 use vipward_manifest::pull::{PullContext, Substitutions};
+use vipward_manifest::{Locator, Manifest};
 
 use super::{ConsistencyChecker, ConsistencyError, ManifestPeers, Settings};
 
@@ -26,9 +26,9 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         Ok(self.scan_now().await?.manifest.clone())
     }
 
-    /// The load balancer's pid file, if `consistency.applied` is set.
-    pub fn pid_file(&self) -> Option<PathBuf> {
-        self.settings().wanted.pid_file.clone()
+    /// How to find the load balancer, if `consistency.applied` is set.
+    pub fn applied(&self) -> Option<Locator> {
+        self.settings().wanted.applied.clone()
     }
 
     /// Opens a session for fetching the configuration of `peer`.

@@ -70,7 +70,7 @@ fn nothing() -> RawScanSettings {
         files: Vec::new(),
         ignore: Vec::new(),
         digest_only: Vec::new(),
-        pid_file: None,
+        applied: None,
         variables: Variables { node: "witness".into(), links: Vec::new() },
     }
 }
@@ -95,7 +95,7 @@ impl Node {
                 files: vec![directory.path().join("conf/**/*").display().to_string()],
                 ignore: vec!["^# this is {{node}}$".into()],
                 digest_only: vec!["**/*.secret".into()],
-                pid_file: None,
+                applied: None,
                 variables: variables("a"),
             },
             commands: Vec::new(),
@@ -438,7 +438,7 @@ async fn a_scan_without_a_daemon_reports_problems_and_warnings() {
     let absent = node.path("absent/*").display().to_string();
     node.change(|settings| {
         settings.wanted.files.push(absent.clone());
-        settings.wanted.pid_file = Some(node.path("no.pid"));
+        settings.wanted.applied = Some(vipward_manifest::Locator::PidFile(node.path("no.pid")));
     });
     let settings = Arc::clone(&node.settings.borrow());
     let ScanSummary { entries, problems, remarks, .. } = scan_once(&settings).await.unwrap();

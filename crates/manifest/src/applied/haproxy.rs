@@ -1,8 +1,11 @@
 //! Tests with a real HAProxy in both modes: with a master process (`-W`, as in the packaged units) and reloaded by
 //! SIGUSR2, and standalone and replaced with `-sf`.
 
+use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+
+use rustix::process::Pid;
 
 use super::tests::{ask, names, settle, wait_for};
 use super::*;
@@ -32,7 +35,7 @@ impl Haproxy {
             files: vec![at.join("*.cfg").display().to_string()],
             ignore: Vec::new(),
             digest_only: Vec::new(),
-            pid_file: Some(at.join("pid")),
+            applied: Some(Locator::PidFile(at.join("pid"))),
             variables: Variables { node: "lb-a".to_owned(), links: Vec::new() },
         };
         let scanner = Scanner::new(Settings::parse(&wanted).unwrap());
@@ -95,7 +98,7 @@ impl Haproxy {
     }
 
     fn listens(&self) -> bool {
-        let status = about(self.pid(), "status").unwrap_or_default();
+        let status = procfs::text(self.pid().as_raw_pid(), "status");
         let set = |name| {
             let line = status.lines().find_map(|line| line.strip_prefix(name));
             u64::from_str_radix(line.unwrap_or_default().trim(), 16).unwrap_or_default()
@@ -156,8 +159,8 @@ fn with_a_master_process_its_newest_worker_counts() {
     haproxy.answers("two");
     assert!(haproxy.scanner.reloaded());
     haproxy.is_applied("reloaded");
-    let ProcessLookup::Alive(master) = look(haproxy.pid()) else { panic!("it runs") };
-    assert_eq!(master.children().count(), 2, "the old worker lingers");
+    let master = Process::read(haproxy.pid().as_raw_pid()).unwrap();
+    assert_eq!(master.workers().len(), 2, "the old worker lingers");
     drop(held);
 
     // A failed reload leaves the old worker and the master process unchanged.
@@ -187,7 +190,7 @@ fn without_a_master_process_the_process_in_the_pid_file_counts() {
     haproxy.write("three");
     haproxy.signal(rustix::process::Signal::TERM);
     let pid_file = haproxy.path("pid");
-    wait_for("its end", || matches!(running(&pid_file), BalancerState::Nothing(_)));
+    wait_for("its end", || matches!(by_pid_file(&pid_file, None), BalancerState::Nothing(_)));
     assert_eq!(haproxy.unapplied().0, NONE, "nothing runs");
     fs::remove_file(pid_file).unwrap();
 }

@@ -1,7 +1,11 @@
+use std::fs;
+use std::io::Read as _;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use rustix::process::Pid;
 
 use super::*;
 use crate::{EntryName, ExternalInputs, Manifest, RawScanSettings, Scanner, Settings, Variables};
@@ -38,33 +42,19 @@ fn the_loaded_version_of_a_file_is_determined() {
 }
 
 #[test]
-fn processes_are_read_whatever_their_name() {
-    let pid = Pid::from_raw(7).unwrap();
-    let tail = "1 7 7 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 4242 0 0";
-    let parsed =
-        |name: &str, state: &str| Process::parse(pid, &format!("7 ({name}) {state} {tail}"));
-    let found = parsed("a) R (b", "S").unwrap();
-    assert_eq!((found.name.as_str(), found.parent, found.started), ("a) R (b", 1, 4242));
-    assert!(parsed("nginx", "Z").is_none(), "it has ended");
-    for garbage in ["", "7", "7 (", "7 (a)", "7 (a) S", "7 (a) S x y"] {
-        assert!(Process::parse(pid, garbage).is_none(), "{garbage}");
-    }
-}
-
-#[test]
 fn pid_files_of_every_kind() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("pid");
-    assert!(matches!(running(&path), BalancerState::Nothing(_)), "none");
+    assert!(matches!(by_pid_file(&path, None), BalancerState::Nothing(_)), "none");
     fs::write(&path, "").unwrap();
-    assert!(matches!(running(&path), BalancerState::Nothing(_)), "left by `nginx -t`");
+    assert!(matches!(by_pid_file(&path, None), BalancerState::Nothing(_)), "left by `nginx -t`");
 
     for (text, expected) in
         [("x\n", "no process id"), ("-1\n", "no process id"), ("0", "no process id")]
     {
         fs::write(&path, text).unwrap();
         assert!(
-            matches!(running(&path), BalancerState::Unknown(why) if why.contains(expected)),
+            matches!(by_pid_file(&path, None), BalancerState::Unknown(why) if why.contains(expected)),
             "{text:?}"
         );
     }
@@ -72,19 +62,21 @@ fn pid_files_of_every_kind() {
     let mut child = Command::new("true").spawn().unwrap();
     fs::write(&path, format!("{}\n", child.id())).unwrap();
     wait_for("the end of a child that nobody waited for", || {
-        matches!(running(&path), BalancerState::Nothing(_))
+        matches!(by_pid_file(&path, None), BalancerState::Nothing(_))
     });
     child.wait().unwrap();
-    assert!(matches!(running(&path), BalancerState::Nothing(_)), "ended");
+    assert!(matches!(by_pid_file(&path, None), BalancerState::Nothing(_)), "ended");
 
     fs::write(&path, format!(" {} \nmore", std::process::id())).unwrap();
-    let BalancerState::Since(load) = running(&path) else { panic!("this process runs") };
-    let age = clock_now().duration_since(load.over_by()).unwrap();
+    let BalancerState::Since(instance) = by_pid_file(&path, None) else {
+        panic!("this process runs")
+    };
+    let age = clock_now().duration_since(instance.load().over_by()).unwrap();
     assert!(age < Duration::from_secs(600), "started {age:?} ago");
 
     fs::remove_file(&path).unwrap();
     symlink("pid", &path).unwrap();
-    assert!(matches!(running(&path), BalancerState::Unknown(_)), "a link to itself");
+    assert!(matches!(by_pid_file(&path, None), BalancerState::Unknown(_)), "a link to itself");
 }
 
 #[test]
@@ -93,14 +85,14 @@ fn a_pid_file_that_names_an_unrelated_process_is_not_trusted() {
     let trusted = |file: &str, pid: u32| {
         let path = directory.path().join(file);
         fs::write(&path, format!("{pid}\n")).unwrap();
-        matches!(running(&path), BalancerState::Since(_))
+        matches!(by_pid_file(&path, None), BalancerState::Since(_))
     };
     assert!(!trusted("balancer.pid", 1), "written in a container");
     for file in ["nginx.pid", "haproxy.pid"] {
         assert!(!trusted(file, std::process::id()), "{file} is stale");
     }
     assert!(trusted("balancer.pid", std::process::id()), "any other program");
-    if about(Pid::from_raw(2).unwrap(), "comm").is_ok_and(|name| name == "kthreadd\n") {
+    if procfs::text(2, "comm") == "kthreadd\n" {
         assert!(!trusted("balancer.pid", 2), "a kernel thread");
     }
 }
@@ -109,18 +101,13 @@ fn a_pid_file_that_names_an_unrelated_process_is_not_trusted() {
 fn a_load_is_over_just_after_its_process_started() {
     let before = clock_now();
     let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-    let ProcessLookup::Alive(process) = look(Pid::from_child(&child)) else { panic!("it sleeps") };
+    let process = Process::read(child.id().cast_signed()).unwrap();
     let load = Load { balancer: 1, started: process.started };
     child.kill().unwrap();
     child.wait().unwrap();
     let slack = Duration::from_millis(1);
     assert!(load.over_by() > before - slack, "never before its start");
     assert!(load.over_by() < clock_now() + Duration::from_millis(20), "nor long after it");
-}
-
-#[test]
-fn every_process_is_found_without_the_kernels_list() {
-    assert!(everyone().contains(&i32::try_from(std::process::id()).unwrap()));
 }
 
 #[allow(clippy::disallowed_methods, reason = "files have wall time")]
@@ -140,9 +127,9 @@ pub(super) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
 /// Waits until any new change is certainly later than the last load. Process start times and file times both have a
 /// resolution of several milliseconds.
 pub(super) fn settle(pid_file: &Path) {
-    let BalancerState::Since(load) = running(pid_file) else { panic!("it runs") };
+    let BalancerState::Since(instance) = by_pid_file(pid_file, None) else { panic!("it runs") };
     let ticks = Duration::from_millis(20);
-    wait_for("the next tick", || clock_now() > load.over_by() + ticks);
+    wait_for("the next tick", || clock_now() > instance.load().over_by() + ticks);
 }
 
 /// A real Nginx that listens at a socket in a directory of its own.
@@ -182,7 +169,7 @@ impl Nginx {
             files: vec![format!("{at}/conf/*"), format!("{at}/nginx.conf")],
             ignore: vec!["^# ignored".to_owned()],
             digest_only: Vec::new(),
-            pid_file: Some(path("pid")),
+            applied: Some(Locator::PidFile(path("pid"))),
             variables: Variables { node: "lb-a".to_owned(), links: Vec::new() },
         };
         let scanner = Scanner::new(Settings::parse(&wanted).unwrap());
@@ -230,17 +217,14 @@ impl Nginx {
 
     /// The workers that are not shutting down.
     fn workers(&self) -> Vec<i32> {
-        let ProcessLookup::Alive(master) = look(Pid::from_child(&self.master)) else {
+        let Some(master) = Process::read(self.master.id().cast_signed()) else {
             return Vec::new();
         };
-        let title = |process: &Process| about(process.pid, "cmdline").unwrap_or_default();
-        let current = |process: &Process| {
-            title(process).contains("worker process") && !title(process).contains("shutting")
-        };
         master
-            .children()
-            .filter(current)
-            .map(|process| process.pid.as_raw_nonzero().get())
+            .workers()
+            .into_iter()
+            .filter(is_current_nginx_worker)
+            .map(|worker| worker.pid)
             .collect()
     }
 
@@ -372,7 +356,7 @@ fn an_old_worker_of_nginx_that_lingers_does_not_count() {
 }
 
 fn look_alive(pid: i32) -> bool {
-    matches!(look(Pid::from_raw(pid).unwrap()), ProcessLookup::Alive(_))
+    Process::read(pid).is_some()
 }
 
 impl Nginx {
@@ -445,7 +429,7 @@ fn new_ignore_rules_leave_a_loaded_file_applied() {
         files: vec![nginx.path("conf/*").display().to_string()],
         ignore: vec!["^server".to_owned()],
         digest_only: Vec::new(),
-        pid_file: Some(nginx.path("pid")),
+        applied: Some(Locator::PidFile(nginx.path("pid"))),
         variables: Variables { node: "lb-a".to_owned(), links: Vec::new() },
     };
     let mut scanner = Scanner::new(Settings::parse(&wanted).unwrap());

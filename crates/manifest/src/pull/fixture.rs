@@ -20,7 +20,7 @@ fn settings(tree: &str, node: &str) -> Settings {
         files: vec![format!("{tree}/**/*"), format!("!{tree}/excluded/**")],
         ignore: vec!["^#node".to_owned()],
         digest_only: Vec::new(),
-        pid_file: None,
+        applied: None,
         variables: Variables { node: node.to_owned(), links: Vec::new() },
     };
     Settings::parse(&wanted).unwrap()

@@ -10,7 +10,7 @@ use super::{CachedFile, LIMITS, Scanner};
 use crate::applied::{self, BalancerState, Load, Loaded};
 use crate::stamp::Meta;
 use crate::walk::{Resolved, Walk, directories, walk};
-use crate::{Hash, Patterns};
+use crate::{Hash, Locator, Patterns};
 
 /// The files as the load balancer last loaded them, with the identity of that load.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -39,10 +39,10 @@ pub(super) struct Inherited {
 }
 
 impl LoadHistory {
-    /// Whether `pid_file` now names a different process from the one that this history describes.
+    /// Whether `locator` now names a different process from the one that this history describes.
     #[must_use]
-    pub fn is_of_replaced_process(&self, pid_file: &Path) -> bool {
-        matches!(applied::running(pid_file), BalancerState::Since(load) if !load.is_of_same_process(self.load))
+    pub fn is_of_replaced_process(&self, locator: &Locator) -> bool {
+        matches!(applied::running(locator, None), BalancerState::Since(now) if !now.load().is_of_same_process(self.load))
     }
 }
 
@@ -81,12 +81,15 @@ impl Scanner {
         };
 
         let is_same_load = is_same_boot && history.load == load;
+        let is_same_process = is_same_boot && history.load.is_of_same_process(load);
         self.load = is_same_load.then_some(load);
         for (path, file) in history.files {
             if !self.settings.files.matches(Path::new(&path)) {
                 continue;
             }
 
+            let is_same_load =
+                is_same_load || is_same_process && self.start_if_detached(&path).is_some();
             let inode = inode_of(walk, &path);
             let loaded = if is_same_load { file.loaded } else { Some(file.content) };
             let was_applied = loaded == Some(file.content);

@@ -19,7 +19,7 @@ impl Tree {
             files: vec![format!("{}/**/*", directory.path().display())],
             ignore: Vec::new(),
             digest_only: Vec::new(),
-            pid_file: None,
+            applied: None,
             variables: Variables { node: "lb-a".to_owned(), links: Vec::new() },
         };
         let tree = Self { directory, wanted };

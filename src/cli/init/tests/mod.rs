@@ -85,7 +85,7 @@ fn every_combination_is_valid_without_warnings() {
                 let addresses = &config.groups[0].addresses;
                 assert!(addresses.iter().all(|it| it.is_ipv6() == vip.contains(':')), "{line}");
                 let pid_file = (!is_lvs).then(|| PathBuf::from(format!("/run/{balancer}.pid")));
-                assert_eq!(config.consistency.pid_file, pid_file, "{line}");
+                assert_eq!(config.consistency.pid_file(), pid_file.as_deref(), "{line}");
             }
         }
     }
@@ -219,6 +219,7 @@ fn each_invalid_answer_is_asked_again_and_the_defaults_are_the_recommendations()
     let host = HostFacts {
         balancer: Some(values::Balancer::Haproxy),
         port: None,
+        has_two_programs: false,
         public_ip: Some("192.0.2.7".into()),
     };
     let answers: [&[&str]; 10] = [
