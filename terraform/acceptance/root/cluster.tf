@@ -95,7 +95,7 @@ module "cluster" {
 
   setup = "apt-get update -q && apt-get install -yq nginx-light"
 
-  # The checks of examples/minimal. The other settings allow many failovers in quick succession.
+  # The settings after the checks allow many failovers in quick succession.
   configuration = <<-TOML
     [[checks]]
     name     = "nginx"

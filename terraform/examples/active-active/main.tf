@@ -45,14 +45,14 @@ module "vipward" {
       preempt   = true
       addresses = { public = { kind = "elastic-ip" } }
       seamless  = true
-      probe     = "http://{public}/"
+      probe     = { url = "http://{public}/", status = ["200-499"] }
     }
     two = {
       priority  = { lb-a = 190, lb-b = 200 }
       preempt   = true
       addresses = { public = { kind = "elastic-ip" } }
       seamless  = true
-      probe     = "http://{public}/"
+      probe     = { url = "http://{public}/", status = ["200-499"] }
     }
   }
   package            = var.package
@@ -78,6 +78,21 @@ module "vipward" {
     name         = "nginx-queue"
     accept_queue = [80, 443]
     fatal        = true
+
+    # Fails over if only the master returns errors. Add your site's name as `host`, here and in the probe.
+    [[checks]]
+    name        = "one-site"
+    http        = { url = "http://127.0.0.1:80/", status = ["200-499"] }
+    timeout     = "1s"
+    groups      = ["one"]
+    comparative = true
+
+    [[checks]]
+    name        = "two-site"
+    http        = { url = "http://127.0.0.1:80/", status = ["200-499"] }
+    timeout     = "1s"
+    groups      = ["two"]
+    comparative = true
 
     # A returning node must have loaded the same files as the others before it can become master.
     [consistency]

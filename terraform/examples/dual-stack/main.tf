@@ -60,7 +60,7 @@ module "vipward" {
       seamless = true
       ports    = [80]
       # The other nodes request the VIP as a client does.
-      probe = "http://{public}/"
+      probe = { url = "http://{public}/", status = ["200-499"] }
     }
   }
   package            = var.package
@@ -75,9 +75,10 @@ module "vipward" {
   SHELL
 
   configuration = <<-TOML
+    # nginx rejects this malformed request itself, so the check does not depend on a backend.
     [[checks]]                         # a master that fails it resigns, if a standby can take over
     name     = "nginx"
-    http     = "http://127.0.0.1:80/"
+    http     = { url = "http://127.0.0.1:80/", headers = { Content-Length = "vipward-check" }, status = [400] }
     interval = "1s"
     timeout  = "500ms"
     rise     = 2
@@ -86,7 +87,7 @@ module "vipward" {
 
     [[checks]]
     name     = "nginx-ipv6"
-    http     = "http://[::1]:80/"
+    http     = { url = "http://[::1]:80/", headers = { Content-Length = "vipward-check" }, status = [400] }
     interval = "1s"
     timeout  = "500ms"
     rise     = 2
@@ -104,6 +105,14 @@ module "vipward" {
     name         = "nginx-queue"
     accept_queue = [80]
     fatal        = true
+
+    # Fails over if only the master returns errors. Add your site's name as `host`, here and in the probe.
+    [[checks]]
+    name        = "web-site"
+    http        = { url = "http://127.0.0.1:80/", status = ["200-499"] }
+    timeout     = "1s"
+    groups      = ["web"]
+    comparative = true
 
     [consistency]                      # a returning node must have the same files before it can become master
     files   = [
