@@ -93,7 +93,7 @@ module "cluster" {
   security_group_ids       = [aws_security_group.clients.id]
   tags                     = local.tags
 
-  setup = "apt-get update -q && apt-get install -yq nginx-light"
+  setup = "apt-get update -q; apt-get install -yq nginx-light"
 
   # The settings after the checks allow many failovers in quick succession.
   configuration = <<-TOML

@@ -58,7 +58,7 @@ module "vipward" {
   package            = var.package
   security_group_ids = var.security_group_ids
 
-  setup = "apt-get update -q && apt-get install -yq nginx-light"
+  setup = "apt-get update -q; apt-get install -yq nginx-light"
 
   configuration = <<-TOML
     # nginx rejects this malformed request itself, so the check does not depend on a backend.

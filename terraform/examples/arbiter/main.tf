@@ -51,7 +51,7 @@ module "vipward" {
   package            = var.package
   security_group_ids = var.security_group_ids
 
-  setup = "apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -yq postfix"
+  setup = "apt-get update -q; DEBIAN_FRONTEND=noninteractive apt-get install -yq postfix"
 
   configuration = <<-TOML
     [[checks]]

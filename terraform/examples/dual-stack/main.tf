@@ -69,7 +69,7 @@ module "vipward" {
   # Debian's default site listens on 0.0.0.0:80 and [::]:80. Your own needs `listen [::]:80;` too.
   setup = <<-SHELL
     set -e # A script that fails is retried.
-    apt-get update -q
+    apt-get update -q || true # One retired source must not block the installation.
     apt-get install -yq nginx-light
     hostname > /var/www/html/index.html
   SHELL

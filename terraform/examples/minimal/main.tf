@@ -66,7 +66,7 @@ module "vipward" {
 
   setup = <<-SHELL
     set -e # A script that fails is retried.
-    apt-get update -q
+    apt-get update -q || true # One retired source must not block the installation.
     apt-get install -yq nginx-light
     hostname > /var/www/html/index.html
   SHELL
