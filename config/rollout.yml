@@ -5,6 +5,7 @@
 #   ansible-playbook rollout.yml -e vipward_config=new/vipward.toml
 #   ansible-playbook rollout.yml -e vipward_package=vipward_VERSION_amd64.deb
 #
+# To list the changes without making them, add: --check --diff
 # To fix a cluster that is already broken, add: -e correction=true
 # If the site is meant to return errors, as with a maintenance page, add: -e wait_options=--allow-errors
 # If files were applied without a reload, as through HAProxy's runtime API, add: -e wait_options=--allow-unloaded
@@ -41,26 +42,26 @@
   vars:
     files: "{{ {} if 'vipward_witness' in group_names else balancer_files | default({}) }}"
     own_file: "{{ {'/etc/vipward/vipward.toml': vipward_config} if vipward_config is defined else {} }}"
-    reloads: >-
-      {{ ([balancer_test | default('nginx -t'), 'systemctl reload-or-restart ' ~ balancer | default('nginx')] if files else [])
-         + (['vipward reload'] if own_file else []) }}
-    # New files are always reloaded, so a rejected reload must not be accepted.
-    options: "{{ wait_options | default('') | replace('--allow-unloaded', '' if files else '--allow-unloaded') }}"
+    reload_balancer: "{{ balancer_test | default('nginx -t') }} && systemctl reload-or-restart {{ balancer | default('nginx') }}"
+    # New files are reloaded, so a rejected reload must not be accepted.
+    options: "{{ wait_options | default('') | replace('--allow-unloaded', '' if balancer_reload is changed else '--allow-unloaded') }}"
     backup: /var/cache/vipward-rollout.tar
   tasks:
     - name: Install the package, which restarts the daemon
       when: vipward_package is defined
       vars:
         package_file: /var/cache/{{ vipward_package | basename }}
+        is_copied: "{{ not (ansible_check_mode and package_copy is changed) }}"
       block:
         - name: Copy the package
           ansible.builtin.copy: {src: "{{ vipward_package }}", dest: "{{ package_file }}", mode: "0644"}
+          register: package_copy
         - name: Install the deb
           ansible.builtin.apt: {deb: "{{ package_file }}"}
-          when: ansible_facts.pkg_mgr == 'apt'
+          when: is_copied and ansible_facts.pkg_mgr == 'apt'
         - name: Install the rpm
           ansible.builtin.dnf: {name: "{{ package_file }}"}
-          when: ansible_facts.pkg_mgr != 'apt'
+          when: is_copied and ansible_facts.pkg_mgr != 'apt'
 
     # Ansible's own backups would be beside the files, where the load balancer might include them.
     - name: Save the files
@@ -69,12 +70,29 @@
 
     - name: Change the configuration, and restore it if this node fails
       block:
-        - name: Copy the files
+        - name: Copy the files # noqa: risky-file-permissions
           ansible.builtin.copy: {src: "{{ item.value }}", dest: "{{ item.key }}"}
           loop: "{{ files | combine(own_file) | dict2items }}"
-        - name: Test and reload
-          ansible.builtin.shell: "{{ reloads | join(' && ') }}"
-          when: reloads | length > 0
+          register: copies
+        - name: Test and reload the load balancer # noqa: command-instead-of-shell
+          ansible.builtin.shell: "{{ reload_balancer }}"
+          when:
+            - files | length > 0
+            - correction | default(false) | bool or copies.results | select('changed') | selectattr('item.key', 'in', files) | list | length > 0
+          changed_when: true
+          register: balancer_reload
+        # An interrupted run may have copied the file without reloading it.
+        - name: Compare vipward.toml with the running configuration
+          ansible.builtin.command: vipward reload --dry-run --json
+          when: vipward_config is defined
+          changed_when: false
+          register: comparison
+        - name: Reload vipward
+          ansible.builtin.command: vipward reload
+          when:
+            - comparison is not skipped
+            - correction | default(false) | bool or copies.results | last is changed or (comparison.stdout | from_json).changes | length > 0
+          changed_when: true
         - name: Wait until it is safe to continue
           ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }} {{ options }}
           when: not correction | default(false) | bool
@@ -92,11 +110,13 @@
             or unmet | selectattr('condition', 'eq', 'checks') | selectattr('message', 'match', 'check ') | list | length > 0
           changed_when: false
       rescue:
-        - name: Restore the files
+        - name: Restore the files # noqa: command-instead-of-module
           ansible.builtin.shell: tar -tPf {{ backup }} && rm -f {{ files | map('quote') | join(' ') }} && tar -xPf {{ backup }}
-        - name: Reload the restored files
-          ansible.builtin.shell: "{{ reloads | join(' && ') }}"
-          when: reloads | length > 0
+          changed_when: true
+        - name: Reload the restored files # noqa: command-instead-of-shell
+          ansible.builtin.shell: "{{ item }}"
+          loop: "{{ ([reload_balancer] if files else []) + (['vipward reload'] if own_file else []) }}"
+          changed_when: true
         - name: Stop the rollout
           ansible.builtin.fail: {msg: "The rollout failed on {{ inventory_hostname }}, whose files have been restored."}
 

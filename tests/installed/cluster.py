@@ -30,7 +30,7 @@ class Cluster:
         self.balancer, self.space = balancer, f"vipward-{name}"
         self.machines = {node: Container(directory, node) for node in nodes}
 
-    def install(self, *extra: str) -> None:
+    def install(self, *extra: str, with_vipward: bool = True) -> None:
         """Boots the machines with the package and the `extra` packages. Each load balancer's page is its name."""
         self.disconnect()
         add_namespace(self.space)
@@ -41,7 +41,8 @@ class Cluster:
             ip(f"{self.space}-{name}", f"address add {NODES[name]}/16 dev eth0")
             shutil.copy(package, machine.root / "srv")
             software = ["nginx-light" if self.balancer == "nginx" else "haproxy"] if name in BALANCERS else []
-            machine.install("sudo", f"/srv/{package.name}", *software, *extra)
+            software += [f"/srv/{package.name}"] if with_vipward else []
+            machine.install("sudo", *software, *extra)
             (machine.root / "etc/hosts").write_text("127.0.0.1 localhost server\n")
             self.boot(name)
         for name in BALANCERS:

@@ -6,22 +6,27 @@
 The last line is "N passed, N failed, 0 skipped".
 """
 
+import contextlib
+import http.client
 import json
 import math
 import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BALANCERS, CONFIG, NODES, Cluster, find_package
+from cluster import BALANCERS, CONFIG, NODES, VIP, Cluster, find_package
 from harness.commands import REPOSITORY, run
 from harness.containers import prepare_debian
+from harness.network import inside
 from harness.runner import judged, summarize
 from harness.waiting import require, wait
 
+PLAYBOOK = str(REPOSITORY / "config/rollout.yml")
 SITE = "/etc/nginx/sites-available/default"
 # The fatal check requests /index.html, which needs no backend.
 WORKING_SITE = """server { listen 80; root /var/www/html; location = / { proxy_pass http://127.0.0.1:8080; } }
@@ -32,11 +37,21 @@ MISSING_PAGE = WORKING_SITE.replace("8080", "8080/missing", 1)
 MAINTENANCE_PAGE = WORKING_SITE.replace("proxy_pass http://127.0.0.1:8080", "return 503")
 
 
-class Operator:
-    """Runs the playbook from the client's machine."""
+def request(space: str, vip: str) -> str:
+    """The page, or the error. The timeout is shorter than TCP's first retransmission, so a dropped SYN is an error."""
+    with inside(space), contextlib.closing(http.client.HTTPConnection(vip, timeout=0.95)) as connection:
+        try:
+            connection.request("GET", "/")
+            return connection.getresponse().read().decode()
+        except (OSError, http.client.HTTPException) as error:
+            return repr(error)
 
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
-        self.cluster, self.directory = cluster, directory
+
+class Operator:
+    """Runs Ansible from the client's machine."""
+
+    def __init__(self, cluster: Cluster, directory: Path, vip: str = VIP) -> None:
+        self.cluster, self.directory, self.vip = cluster, directory, vip
         key = directory / "key"
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
         for name in NODES:
@@ -52,6 +67,18 @@ class Operator:
 
     def roll_out(self, variables: dict[str, object], *, succeeds: bool, may_lose: float = 0) -> list[str]:
         """Returns the nodes that the playbook has reached, in order."""
+        output = self.play(PLAYBOOK, {"wait_timeout": "15s", **variables}, succeeds=succeeds, may_lose=may_lose)
+        return re.findall(r"TASK \[Save the files\] \**\nok: \[(.+)\]", output)
+
+    def play(
+        self,
+        playbook: str,
+        variables: Mapping[str, object],
+        *arguments: str,
+        succeeds: bool = True,
+        may_lose: float = 0,
+    ) -> str:
+        """Runs a playbook while a client sends requests, and returns its output."""
         options = f"-o UserKnownHostsFile={self.directory}/hosts -o StrictHostKeyChecking=accept-new -o ControlMaster=auto -o ControlPersist=10"
         command = [
             "ip",
@@ -60,27 +87,52 @@ class Operator:
             self.cluster.space,
             "env",
             f"ANSIBLE_SSH_ARGS={options}",
+            f"ANSIBLE_SSH_CONTROL_PATH_DIR={self.directory}",
             "ANSIBLE_PIPELINING=1",
             "LC_ALL=C.UTF-8",
         ]
-        command += ["ansible-playbook", "-i", self.inventory, "-e", json.dumps({"wait_timeout": "15s", **variables})]
-        command += [str(REPOSITORY / "config/rollout.yml")]
+        command += ["ansible-playbook", "-i", self.inventory, "-e", json.dumps(variables), *arguments, playbook]
         answers = []
         with ThreadPoolExecutor() as pool:
-            playbook = pool.submit(
+            running = pool.submit(
                 subprocess.run, command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=600
             )
-            while not playbook.done():
-                answers.append(self.cluster.server())
-        done = playbook.result()
+            while not running.done():
+                answers.append(request(self.cluster.space, self.vip))
+                time.sleep(0.03)
+        done = running.result()
         require(
             (done.returncode == 0) == succeeds,
             f"the playbook exited with {done.returncode}:\n{done.stdout}{done.stderr}",
         )
         lost = sum(answer not in BALANCERS for answer in answers)
         print(f"   {lost} of {len(answers)} requests were lost")
-        require(lost <= may_lose, f"{lost} requests were lost")
-        return re.findall(r"TASK \[Save the files\] \**\nok: \[(.+)\]", done.stdout)
+        require(lost <= may_lose, f"{lost} requests were lost: {set(answers) - set(BALANCERS)}")
+        return done.stdout + done.stderr
+
+    def build_newer_package(self) -> str:
+        unpacked, package = self.directory / "unpacked", self.directory / "newer.deb"
+        if not package.exists():
+            run("dpkg-deb", "-R", find_package(), unpacked)
+            run("sed", "-i", "s/^Version: .*/&+1/", unpacked / "DEBIAN/control")
+            run("dpkg-deb", "-Zzstd", "-z1", "-b", unpacked, package)
+        return str(package)
+
+    def snapshot(self) -> list[str]:
+        """The files, processes and reloads of each node."""
+        script = """set +e
+            find /etc/vipward /etc/nginx /etc/systemd/system -type f -exec sha256sum {} + | sort
+            ls /var/cache/*.deb
+            dpkg-query --show vipward
+            systemctl show --property MainPID vipward
+            pgrep nginx
+            vipward events --json --since 1h | grep '"reloaded"'
+            true"""
+        return [self.cluster.shell(name, script) for name in NODES]
+
+
+def changed_nodes(output: str) -> set[str]:
+    return set(re.findall(r"^(\S+) +: ok=\d+ +changed=[1-9]", output, re.M))
 
 
 def working_site(operator: Operator) -> None:
@@ -143,15 +195,28 @@ def own_configuration(operator: Operator) -> None:
     require(operator.cluster.settle() == (master, standby), "the VIP moved")
 
 
+def no_change(operator: Operator) -> None:
+    before = operator.snapshot()
+    site, configuration = (operator.cluster.shell("lb-a", f"cat {path}") for path in (SITE, CONFIG))
+    variables = {
+        "balancer_files": {SITE: operator.write("site", site)},
+        "vipward_config": operator.write("vipward.toml", configuration),
+    }
+    output = operator.play(PLAYBOOK, variables)
+    require(not changed_nodes(output) and operator.snapshot() == before, f"the same files changed a node:\n{output}")
+
+    operator.write("site", WRONG_PORT)
+    output = operator.play(PLAYBOOK, variables | {"vipward_package": operator.build_newer_package()}, "--check")
+    require(changed_nodes(output) == set(NODES), f"--check did not report the changes:\n{output}")
+    require(operator.snapshot() == before, "--check changed a node")
+
+
 def newer_package(operator: Operator) -> None:
-    cluster, unpacked, package = operator.cluster, operator.directory / "unpacked", operator.directory / "newer.deb"
-    run("dpkg-deb", "-R", find_package(), unpacked)
-    run("sed", "-i", "s/^Version: .*/&+1/", unpacked / "DEBIAN/control")
-    run("dpkg-deb", "-Znone", "-b", unpacked, package)
+    cluster, package = operator.cluster, operator.build_newer_package()
     master, standby = cluster.settle()
     boots = {name: cluster.status(name)["boot"] for name in NODES}
     # The master switches over. An announced VIP has no bridge, so that resets the one connection that the client may have open.
-    operator.roll_out({"vipward_package": str(package)}, succeeds=True, may_lose=1)
+    operator.roll_out({"vipward_package": package}, succeeds=True, may_lose=1)
     require(all(cluster.status(name)["boot"] != boots[name] for name in NODES), "a daemon was not restarted")
     require(cluster.settle() == (standby, master), "the master did not switch over exactly once")
     events = [
@@ -177,6 +242,7 @@ TESTS: dict[str, Callable[[Operator], None]] = {
     "a broken cluster accepts a correction, but only one that works": correction,
     "a site with a syntax error stops at the standby": lambda operator: broken_site(operator, "mistake;\n"),
     "vipward.toml is rolled out, unless it is invalid": own_configuration,
+    "unchanged files and --check reload nothing": no_change,
     "a package is upgraded without a page": newer_package,
 }
 

@@ -367,8 +367,15 @@ part_terraform-recipes() {
 
 part_rollout() {
     need ansible-playbook ansible-core openssh-client || { skip "the playbook" "Ansible is missing (see above)"; return; }
+    if need ansible-lint ansible-lint; then
+        check "ansible-lint" env LC_ALL=C.UTF-8 ansible-lint --offline --strict config/roles/vipward config/rollout.yml
+    else
+        skip "ansible-lint" "not installed"
+    fi
+
     prepared package/test || return 0
     count tests/installed/rollout.py
+    count tests/installed/role.py
 }
 
 # acceptance [ARGUMENT...]

@@ -1,0 +1,49 @@
+# The changes that a running daemon reloads.
+- name: Copy the cluster key
+  ansible.builtin.copy:
+    src: "{{ vipward_key_file }}"
+    dest: /etc/vipward/cluster.key
+    owner: vipward
+    mode: "0600"
+    backup: "{{ vipward_was_running }}"
+  register: vipward_key_copy
+  no_log: true
+  diff: false
+
+# The file is not a template, because vipward's own placeholders use double braces too.
+- name: Copy vipward.toml
+  ansible.builtin.copy:
+    src: "{{ vipward_config }}"
+    dest: /etc/vipward/vipward.toml
+    mode: "0644"
+    backup: "{{ vipward_was_running }}"
+  register: vipward_config_copy
+
+- name: Apply the files
+  when: vipward_was_running and not ansible_check_mode
+  vars:
+    vipward_backups: "{{ [vipward_key_copy, vipward_config_copy] | selectattr('backup_file', 'defined') | list }}"
+  block:
+    # An interrupted run may have copied the file without reloading it.
+    - name: Compare the files with the running configuration
+      ansible.builtin.command: vipward reload --dry-run --json
+      register: vipward_comparison
+      changed_when: false
+    - name: Reload, and wait until it is safe to continue
+      ansible.builtin.shell: vipward reload && vipward wait {{ vipward_wait_options }}
+      when: vipward_backups | length > 0 or (vipward_comparison.stdout | from_json).changes | length > 0
+      changed_when: true
+    - name: Delete the previous files
+      ansible.builtin.file: {path: "{{ item }}", state: absent}
+      loop: "{{ vipward_backups | map(attribute='backup_file') | list }}"
+  rescue:
+    - name: Restore the previous files
+      ansible.builtin.command: mv {{ item.backup_file }} {{ item.dest }}
+      loop: "{{ vipward_backups }}"
+      loop_control: {label: "{{ item.dest }}"}
+      changed_when: true
+    - name: Reload the previous files
+      ansible.builtin.command: vipward reload
+      changed_when: true
+    - name: Stop the deployment
+      ansible.builtin.fail: {msg: "The change failed on {{ inventory_hostname }}, whose files have been restored."}
