@@ -19,12 +19,15 @@ defaults:
 jobs:
   build:
     runs-on: ubuntu-24.04
-    container: debian:12 # A newer glibc could exclude supported systems; see package/build.
+    container: debian:12
     steps:
       - name: Install the tools
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends ca-certificates curl debhelper gcc gcc-aarch64-linux-gnu git libc6-dev libc6-dev-arm64-cross rpm
+          apt-get install -y --no-install-recommends ca-certificates curl debhelper gcc git libc6-dev python3-venv rpm
+          python3 -m venv /opt/zig
+          /opt/zig/bin/pip install cargo-zigbuild==0.24.1 ziglang==0.17.1
+          echo /opt/zig/bin >>"$GITHUB_PATH"
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
       - name: Check that the tag matches the version
         run: |

@@ -1,4 +1,4 @@
-# Packages the same files as the deb. package/build defines `number` and `revision`, and sets $TREE to the deb's contents.
+# Packages the same files as the deb. package/build defines `number` and `revision`, and sets $STAGE to their directory.
 %global debug_package %{nil}
 %global __os_install_post %{nil}
 %global _build_id_links none
@@ -23,20 +23,24 @@ Keeps a load balancer's virtual IP on a healthy machine, using unicast
 heartbeats, quorum-based elections and verified calls to the EC2 API.
 
 The service does not start until it is configured: run "vipward init".
+The manual is in /usr/share/doc/vipward/docs.
 
 %install
-cp -r "$TREE/etc" "$TREE/usr" %{buildroot}
 cd %{buildroot}
-# Debian 12 installs the units in /lib; later releases already use /usr/lib.
-[ ! -d "$TREE/lib" ] || cp -r "$TREE/lib" usr
-mkdir -p usr/share/licenses/vipward usr/share/zsh/site-functions
-mv usr/share/zsh/vendor-completions/* usr/share/zsh/site-functions
-rmdir usr/share/zsh/vendor-completions
-mv usr/share/doc/vipward/copyright usr/share/licenses/vipward/LICENSE
-rm -r etc/needrestart
-rm usr/share/doc/vipward/changelog.Debian.gz
-gunzip -r usr/share/doc/vipward
-find . -exec touch --date "@$SOURCE_DATE_EPOCH" {} +
+install -d etc/vipward usr/share/doc
+install -D -t usr/bin "$STAGE/vipward"
+install -D -m 644 -t usr/lib/systemd/system "$STAGE"/*.service "$STAGE"/*.timer
+install -D -m 644 "$STAGE/vipward.sysusers" usr/lib/sysusers.d/vipward.conf
+install -D -m 644 -t usr/share/bash-completion/completions "$STAGE/completions/vipward"
+install -D -m 644 -t usr/share/fish/vendor_completions.d "$STAGE/completions/vipward.fish"
+install -D -m 644 -t usr/share/zsh/site-functions "$STAGE/completions/_vipward"
+install -D -m 644 -t usr/share/licenses/vipward "$STAGE/LICENSE"
+install -D -m 644 -t usr/share/man/man1 "$STAGE"/man/*.1
+install -D -m 644 -t usr/share/man/man5 "$STAGE"/man/*.5
+gzip -9 --no-name --recursive usr/share/man
+cp -r "$STAGE/manual" usr/share/doc/vipward
+chmod -R u=rwX,go=rX .
+find . -exec touch --no-dereference --date "@$SOURCE_DATE_EPOCH" {} +
 
 # Installation does not enable the service. An upgrade restarts a running daemon after the new files are installed.
 %post
