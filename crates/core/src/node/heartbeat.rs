@@ -119,7 +119,11 @@ impl Node {
         self.shared.beat_now = false;
         self.shared.beat_at = Some(now);
         let votes = |peer: &NodeId| {
-            !self.shared.is_not_answering(*peer)
+            // A peer that rejects a new node still reveals its boot ID, and so appears reachable for a moment.
+            let is_accepted = self.shared.members.agreed
+                || self.shared.peer(*peer).is_some_and(|peer| peer.answered_to.is_some());
+            is_accepted
+                && !self.shared.is_not_answering(*peer)
                 && !self.shared.peer(*peer).is_some_and(Peer::is_joining)
         };
         self.shared.reported_peers =

@@ -358,8 +358,10 @@ fn slow_switchover_does_not_page_while_former_master_serves() {
     net.run(std::time::Duration::from_secs(20));
     assert_eq!((net.masters(), net.holder()), (vec![B], Some(A)));
     assert!(!net.alarms(B).iter().any(|it| it.severity() == Severity::Page), "{:?}", net.alarms(B));
+
+    // The outage, and with it the alarm's delay of 15 s, begins only now.
     net.kill(A);
-    net.run(LEASE * 3);
+    net.run(std::time::Duration::from_secs(15) + H * 2);
     assert!(net.alarms(B).contains(&AlarmName::NotServing(WEB)), "{:?}", net.alarms(B));
 }
 

@@ -112,7 +112,7 @@ fn drifted_node_does_not_wait_for_a_peer_that_lacks_a_quorum_of_its_new_voters()
     net.reload(B, OTHER);
     net.run(H * 5);
     let membership = net.membership(A).unwrap().change_to(&added(config(A)).voters()).ok();
-    net.kill(A);
+    net.stop(A);
     net.set_disk(A, PersistentState { membership, ..net.disk(A).unwrap() });
     net.set_config(A, added(config(A)));
     net.start(A);
