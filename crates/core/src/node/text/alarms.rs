@@ -135,7 +135,7 @@ pub(crate) fn balancer_not_running(shared: &Shared) -> String {
         None => "without a reference no node is ever quarantined",
     };
     format!(
-        "`consistency.applied.pid_file` names no running load balancer, so this configuration cannot become the \
+        "`consistency.applied` names no running load balancer, so this configuration cannot become the \
          reference, and {effect}; start the load balancer, or correct the path"
     )
 }

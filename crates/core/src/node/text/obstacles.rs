@@ -225,9 +225,9 @@ impl Node {
 
         let Some((side, master)) = self.shared.changed_side(node).zip(self.first_master()) else {
             let sync = self.sync_remedy(node);
-            return format!(
-                "{diff} and fix the differences{sync} (it is unknown which side has changed)"
-            );
+            let has_history = self.shared.config.is_balancer(node);
+            let side = if has_history { " (it is unknown which side has changed)" } else { "" };
+            return format!("{diff} and fix the differences{sync}{side}");
         };
         let mut groups = self.groups.iter();
         let is_broken =
