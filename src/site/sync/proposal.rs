@@ -185,12 +185,12 @@ impl<'a> Source<'a> {
         let changes = |table: &str| result.changes.iter().any(|it| it.key.starts_with(table));
         let procedure = if changes("arbiter") {
             "docs/arbiter.md, Changing the arbiter"
-        } else if problems.contains("[[nodes]]") {
+        } else if changes("nodes") {
             "docs/changes.md, Adding, removing, replacing a node"
-        } else if problems.contains("cannot be changed by a reload") || !changes("groups") {
-            "docs/changes.md, Settings that require a restart"
-        } else {
+        } else if result.changes.iter().all(|change| change.key.starts_with("groups")) {
             "docs/changes.md, Groups and addresses"
+        } else {
+            "docs/changes.md, Settings that require a restart"
         };
 
         bail!(
