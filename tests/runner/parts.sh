@@ -320,6 +320,7 @@ part_short-cases() {
     prepared package/test || return 0
     count python3 tests/sync haproxy --first 4
     count tests/installed/consistency.py "is rewritten while"
+    count tests/discovery.py "$VIPWARD" nginx+directory
 }
 
 part_chaos-fresh() { chaos --count 100; }
