@@ -105,7 +105,8 @@ impl Group {
                 && !shared.lacks_group(voter, self.id)
                 && !shared.exceeds_lease_limit(node, voter)
         };
-        if !shared.electorate_of(node).is_majority(votes, shared.has_arbiter()) {
+        let has_arbiter = shared.has_arbiter() && (dead.is_none() || !shared.lacks_arbiter(node));
+        if !shared.electorate_of(node).is_majority(votes, has_arbiter) {
             let missing =
                 shared.config.members().filter(|voter| Some(*voter) != dead && !votes(*voter));
             return Some(Obstacle::NoMajority { missing: missing.collect() });
@@ -253,6 +254,12 @@ impl Group {
 }
 
 impl Shared {
+    /// Whether a peer reports that it cannot use the arbiter, without which it could not replace a dead master.
+    #[fault(StandbyStorageAssumed = false)]
+    pub(crate) fn lacks_arbiter(&self, peer: NodeId) -> bool {
+        self.live_beat(peer).is_some_and(|beat| beat.lacks_arbiter)
+    }
+
     /// Whether `voter` answers the requests of `candidate`, as far as this node knows.
     pub(crate) fn hears(&self, candidate: NodeId, voter: NodeId) -> bool {
         match candidate == self.config.me {

@@ -121,6 +121,8 @@ pub struct Heartbeat {
     /// Whether the sender ranks behind other candidates because its machine is degraded; `None` if it does not
     /// monitor that.
     pub declining: Option<bool>,
+    /// Whether the sender cannot use the arbiter's storage.
+    pub lacks_arbiter: bool,
     /// The sender's active alarms, for display only.
     pub alarms: Vec<AlarmSummary>,
     /// Newly added VIPs, each with its group, which the sender asks the receiver to confirm. Normally empty.

@@ -205,3 +205,15 @@ fn master_that_only_one_node_cannot_hear_is_down_only_once_it_dies() {
         }
     }
 }
+
+#[test]
+fn master_learns_that_only_its_standby_cannot_use_the_arbiter() {
+    let mut net = Net::settled_pair();
+    for (problem, clearance) in
+        [(Some("access denied".into()), Clearance::AwaitsStandby), (None, Clearance::Granted)]
+    {
+        net.input(B, Input::ArbiterChecked { problem, write_time: None });
+        net.run(H * 2);
+        assert_eq!([A, B].map(|node| verdict(&net, node).clearance), [clearance; 2]);
+    }
+}

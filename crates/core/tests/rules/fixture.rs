@@ -420,6 +420,7 @@ impl Rig {
             revision: None,
             changed: None,
             lease: None,
+            lacks_arbiter: false,
             lease_limit: None,
             expired_certificates: None,
             shared: beat.shared,

@@ -1,7 +1,7 @@
 //! Checks that the status tells the truth (part of invariant I10): no false `OK`, no false `DOWN`, and no false "can take
 //! over". Nodes are allowed a limited time to learn of a change.
 
-use vipward_core::{Finding, Standing, Verdict};
+use vipward_core::{Finding, Input, Standing, Verdict};
 
 use crate::availability::FATAL;
 use crate::clock::{Nanos, SEC};
@@ -47,6 +47,7 @@ impl World {
         let Some(claim) = self.false_claim() else { return };
 
         let mut fork = self.clone();
+        fork.test_storage();
         while fork.now < self.now + self.availability_bound() && fork.observer.violation.is_none() {
             fork.run_for(self.plan.longest_lease);
             if fork.false_claim().is_none() {
@@ -56,6 +57,17 @@ impl World {
         fork.trace_status();
         fork.observer.violate("I10", || claim);
         self.adopt_violation(fork);
+    }
+
+    /// Simulates the failure of each daemon's periodic test of the arbiter's storage, where that is unreachable.
+    fn test_storage(&mut self) {
+        for node in 0..self.plan.voters() {
+            if self.plan.storage.is_some() && !self.reaches_storage(node) {
+                let result =
+                    Input::ArbiterChecked { problem: Some("timeout".into()), write_time: None };
+                self.local(node, self.hosts[node].incarnation, result);
+            }
+        }
     }
 
     fn false_claim(&self) -> Option<String> {

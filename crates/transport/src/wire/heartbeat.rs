@@ -97,6 +97,8 @@ pub(super) struct WireHeartbeat<'a> {
     /// Whether the sender's machine is degraded; absent if the sender does not monitor it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     declining: Option<bool>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    lacks_arbiter: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     alarms: Vec<WireAlarm>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -346,6 +348,7 @@ impl<'a> WireHeartbeat<'a> {
                 .collect::<Result<_, _>>()?,
             leaves_in_us: beat.leaves_in.map(micros),
             declining: beat.declining,
+            lacks_arbiter: beat.lacks_arbiter,
             assignments: beat.assignments.iter().map(WireAssignment::question).collect(),
             alarms: beat.alarms.iter().map(WireAlarm::encode).collect(),
             director: beat.director.map(|DirectorBeat { connections, complete }| WireDirector {
@@ -393,6 +396,7 @@ impl<'a> WireHeartbeat<'a> {
             withdrawals: WireWithdrawal::decode_known(self.take_backs, names)?,
             leaves_in: self.leaves_in_us.map(Duration::from_micros),
             declining: self.declining,
+            lacks_arbiter: self.lacks_arbiter,
             assignments: WireAssignment::decode_questions(self.assignments),
             alarms: self.alarms.iter().take(MAX_ALARMS).map(WireAlarm::decode).collect(),
             director: self.director.map(|WireDirector { connections, complete }| DirectorBeat {

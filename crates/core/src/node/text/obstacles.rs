@@ -72,6 +72,9 @@ impl Node {
                         format!("would have no quorum without {names}")
                     }
                     (_, Some(unfit)) => format!("would have no quorum: {unfit}"),
+                    (_, None) if shared.lacks_arbiter(node) => {
+                        "would have no quorum: it cannot use the arbiter".into()
+                    }
                     (_, None) => "would have no quorum".into(),
                 }
             }
@@ -163,6 +166,9 @@ impl Node {
                     "restore access to the arbiter's storage; `sudo vipward check --cloud` tests it"
                         .into()
                 }
+                None if self.shared.lacks_arbiter(node) => format!(
+                    "on {name}: restore access to the arbiter's storage; `sudo vipward check --cloud` tests it"
+                ),
                 None => {
                     format!(
                         "on {name}: `sudo vipward status --long` shows which voters are unreachable"
