@@ -177,7 +177,7 @@ impl AdminHandler {
         reasons.extend(differ.map(|peer| {
             let name = names.node(peer.node);
             format!(
-                "{name} has a different configuration: run `sudo vipward diff {name}`, or use --force"
+                "{name} has a different configuration: run `sudo vipward diff {name}`, or use `switchover --force`"
             )
         }));
 
