@@ -18,8 +18,7 @@ use crate::cli::block_on;
 use crate::site::fit::{self, CheckTable, Probe, Subject};
 use crate::site::{self, Ports};
 
-/// The default and the capacity of a group's `ports`.
-const DEFAULT_BRIDGED_PORTS: [u16; 2] = [80, 443];
+/// The capacity of a group's `ports`.
 const MAX_BRIDGED_PORTS: usize = 16;
 /// Long enough that a busy machine does not lose its process check.
 const PROCESS_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -142,7 +141,7 @@ impl Service {
 
     /// The group's `ports`, unless the default covers the service.
     pub(super) fn bridged_ports(&self) -> Option<Vec<u16>> {
-        let (usual, tcp) = (BTreeSet::from(DEFAULT_BRIDGED_PORTS), &self.ports.tcp);
+        let (usual, tcp) = (BTreeSet::from(vipward_config::DEFAULT_PORTS), &self.ports.tcp);
         let may_be_used = |port: &&u16| self.summary.is_none() || tcp.contains(port);
 
         let ports = usual.iter().filter(may_be_used).chain(tcp.difference(&usual));
@@ -225,7 +224,7 @@ impl Service {
         let excluded = haproxies.flat_map(|it| &it.listeners).map(|it| it.address.port()).collect();
 
         // An assumed web server probably has both of the usual ports.
-        let usual = BTreeSet::from(DEFAULT_BRIDGED_PORTS);
+        let usual = BTreeSet::from(vipward_config::DEFAULT_PORTS);
         let is_usual = running.is_empty() && self.ports.tcp.is_subset(&usual);
         let ports = if is_usual { &usual } else { &self.ports.tcp };
         let ports: Vec<_> = ports.difference(&excluded).copied().take(MAX_BRIDGED_PORTS).collect();
