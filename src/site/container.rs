@@ -25,7 +25,7 @@ pub(crate) fn test_command(balancer: &Balancer) -> Option<Vec<String>> {
     Some([&start[..], &balancer.test_arguments].concat())
 }
 
-/// Describes the commands that `sync` derives by itself.
+/// Describes the commands that `sync` derives automatically.
 pub(crate) fn sync_summary(balancer: &Balancer, compared: &Patterns) -> Option<String> {
     let can_reload = balancer.reloads_on_signal && !needs_restart(balancer, compared);
     let test = shell_line(&test_command(balancer).filter(|_| can_reload)?);

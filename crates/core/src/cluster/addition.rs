@@ -35,7 +35,7 @@ impl Shared {
     }
 
     /// Whether this node has never joined, and a running peer does not count it as a member yet. Such a node serves
-    /// nobody, and the members report their own problems.
+    /// no clients, and the members report their own problems.
     #[fault(NewNodePages = false)]
     pub(crate) fn awaits_addition(&self) -> bool {
         !self.members.agreed
