@@ -90,16 +90,39 @@ impl World {
                 self.hosts[next].failing_checks[FATAL]
                     || self.observer.standing(next) == Standing::Maintenance
                     || !self.has_quorum_without(next, group, Some(holder.index()))
+                        && !self.elects_without(holder.index(), group)
             }
             Finding::AtRisk { .. } | Finding::CutOff { .. } | Finding::Refused { .. } => false,
         }
+    }
+
+    /// Whether the group gets a new master in a copy of the world in which `holder` dies. A quorum can work although
+    /// I10 does not guarantee it, for example through a one-way firewall.
+    fn elects_without(&self, holder: usize, group: usize) -> bool {
+        let mut fork = self.clone();
+        fork.crash(holder, true);
+
+        let deadline = self.now + self.availability_bound();
+        let has_successor =
+            |world: &Self| world.master_of(group).is_some_and(|node| node != holder);
+        while fork.now < deadline && fork.observer.violation.is_none() && !has_successor(&fork) {
+            fork.run_for(self.plan.longest_lease);
+        }
+        has_successor(&fork) && fork.observer.violation.is_none()
     }
 
     /// Whether a master serves the group and can verify that, and `node` reaches that master or one of its voters.
     fn has_evidence_of_service(&self, node: usize, group: usize) -> bool {
         let master = self.server(group).filter(|server| self.master_of(group) == Some(*server));
         master.is_some_and(|master| {
-            let relays = |voter| self.connects(node, voter) && self.connects(voter, master);
+            let has_joined = |voter: usize| {
+                self.hosts[voter].disk.as_ref().is_some_and(|disk| disk.membership.is_some())
+            };
+            let relays = |voter| {
+                (voter == master || has_joined(voter))
+                    && self.connects(node, voter)
+                    && self.connects(voter, master)
+            };
             self.can_take_vips(master, group)
                 && self.hosts[node].config.is_member(Self::id(master))
                 && (0..self.plan.voters()).any(relays)

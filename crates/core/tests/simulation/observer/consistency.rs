@@ -13,6 +13,7 @@ use vipward_core::{
 };
 
 use crate::clock::{Moment, Nanos};
+use crate::observer::lists::Lists;
 use crate::observer::{Incarnation, Observer};
 use crate::plan::{ARBITER, GROUPS, MACHINES, VOTER_SLOTS};
 
@@ -148,6 +149,8 @@ struct View {
     newest: Option<(u32, u64, PeerReport)>,
     /// The newest run of the peer's daemon (incarnation) that has replied to a request.
     answered: u32,
+    /// The voter lists in the peer's reply to the latest heartbeat, and that heartbeat's send number.
+    lists: Option<(Lists, u64)>,
 }
 
 /// The facts about a candidacy that invariant I5 (configuration consistency) depends on.

@@ -14,6 +14,10 @@ const MOST: usize = 16;
 impl Lists {
     /// Uses the voter lists stored on disk or, without any, the configured list.
     pub(crate) fn new(config: &Config, disk: Option<&PersistentState>) -> Self {
+        Self::of(config, disk.and_then(|disk| disk.membership.as_ref()))
+    }
+
+    pub(crate) fn of(config: &Config, membership: Option<&Membership>) -> Self {
         let bits = |voters: &Voters| {
             let nodes = config.nodes.iter().enumerate();
             let is_in =
@@ -22,7 +26,7 @@ impl Lists {
             let arbiter = u16::from(voters.iter().any(|(name, _)| name == "#arbiter")) << ARBITER;
             listed.fold(arbiter, |bits, (node, _)| bits | 1 << node)
         };
-        match disk.and_then(|disk| disk.membership.as_ref()) {
+        match membership {
             Some(Membership { voters, former }) => {
                 let mut lists = std::iter::once(voters).chain(former).map(bits);
                 Self(std::array::from_fn(|_| lists.next()))

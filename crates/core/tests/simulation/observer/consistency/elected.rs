@@ -126,8 +126,9 @@ impl Observer {
     /// EXEMPTION: I5. The simulation does not check that a successor named by a failing or interrupted master is the
     /// best one. Reason: The rule tests check the master's choice (rule: drift in service).
     ///
-    /// EXEMPTION: I5. During a membership change, a voter need not prefer a node in sync that lacks a quorum of its own
-    /// voter lists. Reason: That node cannot be elected, so waiting for it would violate I10 (rule: drift in service).
+    /// EXEMPTION: I5. During a membership change, a voter need not prefer a node in sync that lacks a quorum of the
+    /// voter lists that it last reported. Reason: As far as the voter knows, that node cannot be elected, so waiting
+    /// for it would violate I10 (rule: drift in service).
     ///
     /// EXEMPTION: I5. Suppose that lb-a has the reference configuration and lb-b has drifted from it. lb-b may still be
     /// elected in three cases: lb-a has no quorum; lb-a is still being added to the cluster; or only lb-b passes its
@@ -158,12 +159,15 @@ impl Observer {
 
         let fit = |node: usize, reported: Option<PeerReport>| {
             // During a membership change, the node may need more votes than the voter's lists require.
-            let lists =
-                [incarnation.lists_before, incarnation.lists, self.incarnations[node].lists];
+            let reported_lists = incarnation.eligibility.views[node].lists.map(|(lists, _)| lists);
+            let lists = [incarnation.lists_before, incarnation.lists];
             reported.is_some_and(|reported| {
                 reported.serves(digest, group)
                     && (reported.preflight_ok || !candidacy.can_claim)
-                    && lists.iter().all(|it| it.can_elect(node, &reported.hears))
+                    && lists
+                        .iter()
+                        .chain(&reported_lists)
+                        .all(|lists| lists.can_elect(node, &reported.hears))
             })
         };
 

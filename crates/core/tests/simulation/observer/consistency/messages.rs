@@ -6,7 +6,8 @@ use vipward_core::{
 
 use crate::clock::Moment;
 use crate::observer::consistency::{PeerReport, View};
-use crate::observer::{Observer, letter};
+use crate::observer::lists::Lists;
+use crate::observer::{Incarnation, Observer, letter};
 
 impl Observer {
     pub(super) fn record_digest(&mut self, node: usize, at: Moment, configured: (Digest, bool)) {
@@ -62,7 +63,7 @@ impl Observer {
     ) {
         let incarnation = self.incarnation_of(from, boot);
         let asked = self.incarnations[node].sent(answer.send().0).map(|sent| sent.at.local);
-        let eligibility = &mut self.incarnations[node].eligibility;
+        let Incarnation { config, eligibility, .. } = &mut self.incarnations[node];
         let view = &mut eligibility.views[from];
         view.answered = view.answered.max(incarnation);
         if view.incarnation < view.answered
@@ -72,6 +73,9 @@ impl Observer {
             (view.incarnation, view.reported) = (of, Some(reported));
         }
         if let Answer::Heartbeat(answer) = answer {
+            if view.lists.is_none_or(|(_, send)| send < answer.send.0) {
+                view.lists = Some((Lists::of(config, answer.membership.as_ref()), answer.send.0));
+            }
             eligibility.answered[from] = eligibility.answered[from].max(asked);
             eligibility.received_reference = eligibility.received_reference.max(answer.reference);
         }
