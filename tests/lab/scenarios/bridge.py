@@ -4,6 +4,7 @@ import dataclasses
 import functools
 import json
 import sys
+import time
 from pathlib import Path
 
 from cloud_profile import REALISTIC
@@ -288,9 +289,15 @@ def flooded(lab: Lab) -> None:
     master, standby = start(lab)
     master.filter.add("flood", out=(f"tcp sport 80 tcp dport {FLOOD_PORTS[0]}-{FLOOD_PORTS[-1]} drop",))
     since, cookies = now(), counter(master, "TcpExtSyncookiesRecv")
+
+    def flood_and_count() -> int:
+        """The kernel empties a full backlog within seconds, so one burst may not last for 100 clients."""
+        run("ip", "netns", "exec", "client", sys.executable, "-c", FLOOD)
+        time.sleep(1)
+        return counter(master, "TcpExtSyncookiesRecv") - cookies
+
     # when they fill the backlog, then clients connect with SYN cookies, and the master serves all of them.
-    run("ip", "netns", "exec", "client", sys.executable, "-c", FLOOD)
-    wait_until("100 clients have used a SYN cookie", lambda: counter(master, "TcpExtSyncookiesRecv") >= cookies + 100)
+    wait_until("100 clients have used a SYN cookie", lambda: flood_and_count() >= 100)
     lab.nothing_lost(since)
     demand(
         all(request["server"] != standby.name for request in lab.users.requests(since)), f"{standby} served a client"
