@@ -97,6 +97,7 @@ impl Departure {
             Need::NoReliableMaster => {
                 format!("no other node serves {name} reliably; see `sudo vipward status`")
             }
+            Need::Vote => format!("{name} needs its vote, so do not restart or stop {node}"),
             Need::WeakMaster(master) => format!(
                 "a weighted check is not passing on {}, which may be unable to serve; see `sudo vipward status` there",
                 names.node(master)

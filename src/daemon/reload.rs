@@ -14,7 +14,8 @@ use vipward_admin::api::{KeyChangeDocument, ReloadDocument, ReloadRequest};
 use vipward_admin::journal::Record;
 use vipward_config as config;
 use vipward_core::Timestamp;
-use vipward_core::{AlarmName, Clearance, Input};
+use vipward_core::{AlarmName, Clearance, Digest, Input};
+use vipward_host::consistency::{REFRESH_TIMEOUT, Settings, scan_once};
 use vipward_sys::clock;
 use vipward_transport as transport;
 
@@ -151,6 +152,21 @@ async fn from_disk<T: Send + 'static>(
     }
 }
 
+/// The digest of the files that the next start will find, if `vipward.toml` has a valid edit that was not reloaded.
+async fn contents_after_restart(daemon: &Daemon) -> Option<Digest> {
+    let path = daemon.options.config.clone();
+    let edited = spawn_blocking(move || config::load(&path)).await.ok()?.ok()?;
+    if edited.digest == daemon.identified.config.digest {
+        return None;
+    }
+
+    let core = translate::core(&edited, &daemon.identified.name).ok()?;
+    if !core.scanned {
+        return Some(edited.digest);
+    }
+    Some(scan_once(&Settings::new(&edited, core.me)).await.ok()?.contents)
+}
+
 /// Completes `result` with the outcome of reloading the file at `path`.
 fn describe(result: &mut ReloadDocument, outcome: &Result<(), Rejection>, path: &Path) {
     result.accepted = outcome.is_ok();
@@ -192,7 +208,13 @@ impl Reloader<'_> {
             let _ = self.daemon.context.inputs.send(Input::ShutsDown).await;
         }
         // An edit just before the stop must not be mistaken for an edit while the daemon was stopped.
-        self.subsystems.handler.consistency.refresh().await;
+        let ((), next_contents) = tokio::join!(
+            self.subsystems.handler.consistency.refresh(),
+            timeout(REFRESH_TIMEOUT, contents_after_restart(self.daemon)),
+        );
+        if let Ok(Some(contents)) = next_contents {
+            let _ = self.daemon.context.inputs.send(Input::NextContents(contents)).await;
+        }
         let _ = self.daemon.context.inputs.send(Input::Stop).await;
     }
 

@@ -59,6 +59,26 @@ fn wait_standing(cluster: &Cluster, node: usize, standing: &str) -> Value {
 }
 
 #[test]
+fn an_edit_of_vipward_toml_quarantines_a_restarted_node_only_if_it_was_made_after_the_stop() {
+    for mut cluster in [compared(), Cluster::settled()] {
+        let original = cluster.plan.config.clone();
+        let with_priority =
+            |priority| original.replace("lb-b = 100", &format!("lb-b = {priority}"));
+
+        for (priority_at_start, standing) in [(101, "ready"), (102, "quarantined")] {
+            cluster.plan.config = with_priority(101);
+            cluster.plan.file(1);
+            cluster.node(1).signal(Signal::TERM);
+            cluster.node(1).wait_end();
+
+            cluster.plan.config = with_priority(priority_at_start);
+            cluster.start_again(1);
+            assert_eq!(wait_standing(&cluster, 1, standing)["reference"]["consistent"], false);
+        }
+    }
+}
+
+#[test]
 fn a_node_that_rejoins_with_a_different_configuration_is_quarantined_until_it_is_in_sync() {
     let mut cluster = back_with_another();
 

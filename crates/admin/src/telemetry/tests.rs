@@ -101,6 +101,7 @@ fn status() -> Status {
         verdict: vec![Verdict {
             clearance: vipward_core::Clearance::AwaitsStandby,
             departing: Vec::new(),
+            required: Vec::new(),
             group: GroupId(0),
             finding: Finding::CutOff { holder: None },
             sentence: "it hears nobody".into(),

@@ -21,13 +21,11 @@ impl Shared {
 
     /// Ends or continues a planned absence according to the eligibility state.
     pub(crate) fn update_absence(&mut self) {
-        let stop = PlannedAbsence::Stop { contents: self.contents() };
-
         match self.standing {
             Standing::Ready | Standing::Probation | Standing::Quarantined => {
                 self.consistency.history.absence = None;
                 if self.stopping.is_some() {
-                    self.begin_absence(stop);
+                    self.begin_absence(self.clean_stop());
                 }
             }
             Standing::Maintenance if self.is_absence_planned() => {
@@ -35,6 +33,10 @@ impl Shared {
             }
             Standing::Joining | Standing::Maintenance => {}
         }
+    }
+
+    fn clean_stop(&self) -> PlannedAbsence {
+        PlannedAbsence::Stop { contents: self.next_contents.unwrap_or(self.contents()) }
     }
 
     /// Whether this node returns from maintenance mode, or from a clean stop with the files that it had in service.
@@ -74,7 +76,7 @@ impl Shared {
         let absence = history.absence.and_then(|absence| match absence {
             PlannedAbsence::Maintenance if self.standing == Standing::Maintenance => Some(absence),
             PlannedAbsence::Maintenance | PlannedAbsence::Stop { .. } if !is_stopping => None,
-            PlannedAbsence::Maintenance => Some(PlannedAbsence::Stop { contents: self.contents() }),
+            PlannedAbsence::Maintenance => Some(self.clean_stop()),
             PlannedAbsence::Stop { .. } => Some(absence),
         });
         ChangeHistory { absence, ..history.clone() }

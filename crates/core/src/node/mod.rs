@@ -255,6 +255,7 @@ impl Node {
             Input::Reload(config) => self.on_reload(now, config, out),
             Input::OwnInterface(id) => self.shared.own_interface = Some(id),
             Input::ShutsDown => self.shared.shuts_down = true,
+            Input::NextContents(contents) => self.shared.next_contents = Some(contents),
             Input::Stop => self.on_stop(now, out),
         }
     }

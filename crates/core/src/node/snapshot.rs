@@ -17,7 +17,7 @@ use crate::protocol::status::{
     AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Preemption, Status,
 };
 use crate::protocol::types::{Holder, NodeId, Standing, Timestamp};
-use crate::protocol::verdict::{Finding, Level, Verdict};
+use crate::protocol::verdict::{Finding, Level, Obstacle, Risk, Verdict};
 
 /// How long after an election the cloud API may still show the former master as the owner.
 const HANDOVER_READ_PERIOD: Duration = Duration::from_secs(15);
@@ -104,17 +104,33 @@ impl Node {
     fn is_explained(&self, name: AlarmName, verdicts: &[Verdict]) -> bool {
         // A witness does not know what keeps the load balancers from bootstrapping a new cluster.
         let knows_blocker = self.shared.members.agreed || !self.shared.is_witness();
-        let is_drift_of_successor = verdicts.iter().any(|verdict| {
-            matches!(verdict.finding, Finding::Ok { next, .. } if name == AlarmName::ConfigDrift(next))
-        });
+        let differing_node = if let AlarmName::ConfigDrift(node) = name {
+            Some(node)
+        } else {
+            let has_repair_failed = self.shared.consistency.pull.failed.is_some();
+            (name == AlarmName::Quarantined && !has_repair_failed).then_some(self.shared.config.me)
+        };
+        let repeats_action = differing_node
+            .is_some_and(|node| verdicts.iter().any(|verdict| advises_on_drift(verdict, node)));
 
         matches!(name, AlarmName::NotServing(_) | AlarmName::NoStandby(..))
-            || is_drift_of_successor
+            || repeats_action
             || knows_blocker && matches!(name, AlarmName::NoCandidate(_))
             || name == AlarmName::RedundancyLost
                 && self.shared.arbiter_problem_message().is_none()
                 && verdicts.iter().any(|it| it.finding.level() != Level::Ok)
     }
+}
+
+/// Whether the verdict has the remedy for any difference in the configuration of `node`.
+fn advises_on_drift(verdict: &Verdict, node: NodeId) -> bool {
+    let quarantine = Some(Obstacle::Standing(Standing::Quarantined));
+    let is_quarantined =
+        verdict.able.iter().any(|standby| standby.node == node && standby.obstacle == quarantine);
+
+    matches!(verdict.finding, Finding::Ok { next, .. } if next == node)
+        || is_quarantined
+            && matches!(verdict.finding, Finding::AtRisk { risk: Risk::NoStandby, .. })
 }
 
 fn group_status(group: &Group, shared: &Shared, now: Timestamp) -> GroupStatus {

@@ -44,8 +44,11 @@ impl Node {
         }
 
         let mut advice = self.advice(group, &finding, &able, now);
+        let mut required = Vec::new();
         if let Some(holder) = finding.served_by().filter(|_| clearance != Clearance::Granted) {
-            advice.safe = Some(self.caution_against_stop(group, holder, &departing).into());
+            required = self.required_nodes(group, holder, &departing);
+            advice.safe =
+                Some(self.caution_against_stop(group, holder, &departing, &required).into());
         }
 
         let sentence = self.sentence(group, &finding, now).into();
@@ -55,6 +58,7 @@ impl Node {
             finding,
             clearance,
             departing,
+            required,
             sentence,
             why,
             remedy,

@@ -63,7 +63,7 @@ impl Finding {
     }
 }
 
-/// Why a group needs a node's load balancer, now or soon.
+/// Why a group needs a node or its load balancer, now or soon.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Need {
     /// The node is the master.
@@ -72,6 +72,8 @@ pub enum Need {
     Traffic,
     /// The group's verdict shows no other node that serves it reliably.
     NoReliableMaster,
+    /// Without the node's vote, the master would release the VIPs.
+    Vote,
     /// A weighted check is not passing on the given master, which may be unable to serve.
     WeakMaster(NodeId),
     /// The group can fail back to the node.
@@ -93,11 +95,13 @@ fn need(group: &GroupStatus, verdict: &Verdict, node: NodeId) -> Option<Need> {
     if group.master == Some(node) {
         Some(Need::Master)
     } else if verdict.able.iter().all(|standby| standby.node != node) {
-        None
+        verdict.required.contains(&node).then_some(Need::Vote)
     } else if verdict.departing.contains(&node) {
         Some(Need::Traffic)
     } else if verdict.clearance == Clearance::AwaitsMaster {
         Some(Need::NoReliableMaster)
+    } else if verdict.required.contains(&node) {
+        Some(Need::Vote)
     } else if group.preemption.as_ref().is_some_and(|preemption| preemption.by.contains(&node)) {
         Some(Need::Failback)
     } else {

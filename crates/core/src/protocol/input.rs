@@ -285,6 +285,9 @@ pub enum Input {
     Reload(Arc<Config>),
     /// The machine is shutting down, so stopping the daemon causes a switchover regardless of [`crate::OnStop`].
     ShutsDown,
+    /// Precedes `Stop` if `vipward.toml` has an edit that was not reloaded: the [contents](ConfigScan::contents) that
+    /// the next start will find.
+    NextContents(Digest),
     /// The daemon is asked to stop. The node gives up its groups according to [`crate::OnStop`], then emits
     /// [`crate::Output::Stopped`].
     Stop,

@@ -57,6 +57,8 @@ pub struct Verdict {
     pub clearance: Clearance,
     /// The former masters that may still receive the group's traffic.
     pub departing: Vec<NodeId>,
+    /// The nodes that must not be stopped while there is no clearance.
+    pub required: Vec<NodeId>,
     /// The assessment in one sentence. It names the VIPs by IP address if known, and otherwise by group name.
     pub sentence: Arc<str>,
     /// The causes of the group's health status, one sentence each.

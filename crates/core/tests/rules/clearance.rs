@@ -181,6 +181,19 @@ fn former_master_is_needed_until_its_traffic_has_left() {
 }
 
 #[test]
+fn former_master_is_needed_while_announced_vips_depend_on_its_vote() {
+    let mut net = Net::new([A, B, W].map(announced));
+    net.run(H * 60);
+    switch_over(&mut net);
+    net.run(H * 10);
+    assert_eq!(net.node_status(A).need_for(A), None);
+
+    net.kill(W);
+    net.run(H * 10);
+    assert_eq!(net.node_status(A).need_for(A), Some((WEB, Need::Vote)));
+}
+
+#[test]
 fn master_that_only_one_node_cannot_hear_is_down_only_once_it_dies() {
     let faults: [fn(&mut Net, NodeId); 2] = [Net::block_port, |net, node| net.cut(A, node)];
 

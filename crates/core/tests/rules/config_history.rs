@@ -174,9 +174,11 @@ fn every_node_warns_if_reboot_would_quarantine_load_balancer() {
             messages,
             [
                 "lb-a would be quarantined at its next reboot: its configuration differs from that of lb-b, which \
-                 would take over; run `sudo vipward diff lb-b` on lb-a",
+                 would take over",
             ]
         );
+        let remedy = net.node_status(node).verdict[0].remedy.join("; ");
+        assert!(remedy.contains("sudo vipward diff"), "{remedy}");
     }
 }
 

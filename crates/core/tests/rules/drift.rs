@@ -152,5 +152,10 @@ fn drift_alarm_of_witness_suggests_commands_that_work_there() {
 
     let (_, _, message) = net.node_status(W).alarms.remove(0);
     assert!(message.contains("; run `sudo vipward diff lb-a`"), "{message}");
-    assert!(message.ends_with("`sudo vipward sync` on witness"), "{message}");
+    assert!(
+        message.ends_with(
+            "`sudo vipward sync` on witness, unless you are still rolling out vipward.toml"
+        ),
+        "{message}"
+    );
 }

@@ -23,7 +23,7 @@ fn vitals(declining: bool) -> Input {
     Input::Vitals(Some(Vitals { declines, values, overload: vec![], acts: true }))
 }
 
-/// lb-c, which outranks lb-b, is being added; the witness has not been reloaded yet.
+/// lb-c, which outranks lb-b, is being added. The witness cannot store the new list, so the change stays unfinished.
 fn half_added() -> Net {
     let file = |me, added: bool| {
         with(config(me), |config| {
@@ -36,7 +36,8 @@ fn half_added() -> Net {
     net.kill(C);
     net.run(H * 60);
     net.start(C);
-    for id in [A, B] {
+    net.unwritable.insert(W);
+    for id in [A, B, W] {
         assert_eq!(net.try_reload(id, file(id, true)), Vec::<String>::new());
         net.run(H * 5);
     }

@@ -6,6 +6,7 @@ use crate::config_class::{cluster, write};
 use crate::fixture::*;
 use crate::network::Net;
 use crate::oracle::Files;
+use crate::rejoin_fixture::OTHER;
 use crate::takeover::verdict;
 
 fn deploy(net: &mut Net, node: NodeId, version: u8) {
@@ -53,6 +54,30 @@ fn node_patched_in_long_maintenance_becomes_ready_and_every_node_advises_finishi
             "{remedy}"
         );
     }
+}
+
+#[test]
+fn restart_may_load_only_the_edit_that_was_on_disk_at_the_stop() {
+    for (loaded, standing) in [(OTHER, Standing::Ready), (Digest([99; 32]), Standing::Quarantined)]
+    {
+        let mut net = Net::settled();
+        net.input(B, Input::NextContents(OTHER));
+        net.stop(B);
+
+        net.restart_with(B, loaded);
+        net.run(H * 12);
+        assert_eq!(net.standing(B), standing);
+    }
+}
+
+#[test]
+fn alarms_do_not_repeat_the_action_for_a_quarantined_standby() {
+    let mut net = Net::settled();
+    net.restart_with(B, OTHER);
+    net.run(H * 120);
+
+    assert!(net.node_status(A).explained.contains(&AlarmName::ConfigDrift(B)));
+    assert!(net.node_status(B).explained.contains(&AlarmName::Quarantined));
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub use certificates::certificate_warnings;
 pub use command_output::succeed as run_repair_command;
 pub use handle::{Handle, spawn};
 pub use repair_test::PULL_DROP_IN_ADVICE;
-pub use scan::{ScanSummary, scan_once};
+pub use scan::{REFRESH_TIMEOUT, ScanSummary, scan_once};
 pub use serve::ContentCache;
 pub use sync::Suspension;
 use tokio::sync::{Mutex, mpsc, watch};

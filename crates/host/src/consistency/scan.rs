@@ -32,7 +32,7 @@ const PENDING_RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_SCAN_DELAY: Duration = Duration::from_millis(100);
 const SCAN_DELAY_FACTOR: u32 = 5;
 /// How long a planned move waits for a scan.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+pub const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many entries one message names.
 const MAX_NAMED_ENTRIES: usize = 3;
 
@@ -223,6 +223,8 @@ async fn scan(
 /// The summary of a one-off scan.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ScanSummary {
+    /// The digest of the configuration on disk, loaded or not.
+    pub contents: Digest,
     /// How many entries are compared.
     pub entries: usize,
     /// The files among them.
@@ -251,6 +253,7 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
         EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => None,
     });
     Ok(ScanSummary {
+        contents: Digest(manifest.contents_digest().0),
         entries: manifest.entries.len(),
         files: files.collect(),
         problems: problems.collect(),

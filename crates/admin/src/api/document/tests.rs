@@ -139,6 +139,7 @@ pub(in crate::api) fn status() -> Status {
         verdict: vec![Verdict {
             clearance: vipward_core::Clearance::AwaitsStandby,
             departing: Vec::new(),
+            required: Vec::new(),
             group: GroupId(0),
             finding: Finding::AtRisk {
                 holder: NodeId(0),

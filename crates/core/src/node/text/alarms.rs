@@ -141,7 +141,9 @@ pub(crate) fn balancer_not_running(shared: &Shared) -> String {
 }
 
 pub(crate) fn config_unapplied(unapplied: &str) -> String {
-    format!("changed on disk, but not loaded by the load balancer: {unapplied}; reload it")
+    format!(
+        "changed on disk, but not loaded by the load balancer: {unapplied}; reload it, or restart its container if a mounted file was replaced"
+    )
 }
 
 pub(crate) fn repaired(name: &str, files: u32) -> String {

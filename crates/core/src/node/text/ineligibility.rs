@@ -279,7 +279,7 @@ impl Node {
                 "its configuration differs from the reference, which no reachable node has".into()
             }
         };
-        if let Some((with, found)) = found {
+        if let Some((with, found)) = found.filter(|(_, found)| found.total > 0) {
             let with = self.shared.config.name(with);
             sentence += &format!(", in {}", entries(found));
             if holder != Some(with) {

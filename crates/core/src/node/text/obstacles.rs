@@ -41,7 +41,8 @@ impl Node {
             }
             Obstacle::Standing(standing) if me => {
                 let found = shared.consistency.comparison.as_ref().and_then(|it| it.found.as_ref());
-                let found = found.filter(|_| *standing == Standing::Quarantined);
+                let found =
+                    found.filter(|found| found.total > 0 && *standing == Standing::Quarantined);
                 let named = found.map_or_else(String::new, |it| format!(" ({})", entries(it)));
                 format!("is {}{named}", standing.as_str())
             }
@@ -232,7 +233,11 @@ impl Node {
         let Some((side, master)) = self.shared.changed_side(node).zip(self.first_master()) else {
             let sync = self.sync_remedy(node);
             let has_history = self.shared.config.is_balancer(node);
-            let side = if has_history { " (it is unknown which side has changed)" } else { "" };
+            let side = if has_history {
+                " (it is unknown which side has changed)"
+            } else {
+                ", unless you are still rolling out vipward.toml"
+            };
             return format!("{diff} and fix the differences{sync}{side}");
         };
         let mut groups = self.groups.iter();

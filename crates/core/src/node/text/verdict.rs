@@ -254,6 +254,7 @@ impl Node {
         group: &Group,
         holder: NodeId,
         departing: &[NodeId],
+        required: &[NodeId],
     ) -> String {
         let shared = &self.shared;
         let is_doubtful = self.has_alarm(holder, AlarmName::CheckBlind)
@@ -269,7 +270,6 @@ impl Node {
             "clients are not affected yet".into()
         };
 
-        let required = self.required_nodes(group, holder, departing);
         let required: Vec<&str> = required.iter().map(|node| shared.config.name(*node)).collect();
         format!("{situation}; do not restart or stop {}", required.join(" or "))
     }
