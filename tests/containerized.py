@@ -45,6 +45,11 @@ def initialize(site: ContainerSite, machines: list[Machine]) -> None:
     # The only edits are the keys that init has printed, and a probation that shortens the test.
     keys = "".join(re.findall(r"pull_\w+ = .*\n", output)).replace("NAME", site.name).replace("IMAGE", podman.IMAGE)
     require(bool(keys) == (site.layout == Layout.FILE), output)
+    start_cluster(machines, keys)
+
+
+def start_cluster(machines: list[Machine], keys: str = "") -> None:
+    first = machines[0]
     first.write(CONFIG, f'{first.read(CONFIG)}{keys}[timing]\nprobation = "1s"\n')
 
     token = first.shell("vipward init --print-token")
@@ -117,7 +122,7 @@ def kill_container(site: ContainerSite, cloud: Cloud, master: Machine, standby: 
     master.shell("vipward wait --timeout 60s")
 
 
-def exercise(site: ContainerSite, layer: Path) -> None:
+def boot(layer: Path) -> tuple[list[Machine], Cloud]:
     build_router()
     machines = [
         Machine(Path("/run/machines"), name, address, podman.stack(layer), in_vpc=True)
@@ -131,6 +136,12 @@ def exercise(site: ContainerSite, layer: Path) -> None:
         machine.wait_booted()
     for machine in machines[:2]:
         podman.import_image(machine)
+    return machines, cloud
+
+
+def exercise(site: ContainerSite, layer: Path) -> None:
+    machines, cloud = boot(layer)
+    for machine in machines[:2]:
         site.install(machine)
         ContainerSite(site.program, Layout.DIRECTORY, "unrelated", 8081).install(machine)
 
@@ -144,6 +155,65 @@ def exercise(site: ContainerSite, layer: Path) -> None:
         except RuntimeError:
             print(*(machine.inside("vipward", "status") for machine in machines[:2]))
             raise
+
+
+def mount_sites(machine: Machine, *volumes: str) -> None:
+    options = " ".join(f"-v {volume}:ro" for volume in ("/srv/nginx.conf:/etc/nginx/nginx.conf", *volumes))
+    machine.shell(f"podman run -d --replace --name edge --network host {options} {podman.IMAGE} nginx -g 'daemon off;'")
+    wait("nginx", lambda: machine.inside("ss", "-Hltn", "sport", "80"))
+
+
+def compare_mounts(cloud: Cloud, master: Machine, standby: Machine) -> None:
+    def require_drift(unmounted: Machine) -> None:
+        difference = f"missing container mount of /srv/sites is only on {unmounted.name}"
+        wait("the difference", lambda: difference in master.shell(f"vipward diff {standby.name}"), 15)
+        wait("the drift", lambda: not status(standby)["reference"]["consistent"])
+        standby.shell("vipward wait --timeout 60s")
+        require_text(master.shell("vipward switchover", succeeds=False), "--force")
+        require_text(master.shell(f"vipward diff {standby.name}"), "same mounts")
+
+    mount_sites(standby, "/srv/other:/sites")
+    require_drift(standby)
+
+    # The master hides the compared file instead, which has the same effect.
+    mount_sites(master, "/srv/sites:/sites", "/srv/other/shop.conf:/sites/shop.conf")
+    wait("equal nodes", lambda: status(standby)["reference"]["consistent"])
+
+    standby.shell("podman kill edge; systemctl restart vipward")
+    wait("the same digest without a container", lambda: status(standby)["digest"] == status(master)["digest"])
+
+    mount_sites(standby, "/srv/sites:/sites")
+    require_drift(master)
+    master.shell("podman kill edge")
+    wait("the failover", lambda: cloud.owner(VIP) == standby.name and cloud.is_settled())
+
+
+def advise_restart(standby: Machine) -> None:
+    mount_sites(standby, "/srv/sites:/sites")
+    standby.shell("vipward wait --timeout 60s; sed -i '1i # edited' /srv/nginx.conf")
+
+    output = standby.shell("vipward sync --yes", succeeds=False)
+    require("start the load balancer" not in output, output)
+    require_text(output, '\n    pull_reload = "podman restart NAME"')
+    require_text(standby.shell("vipward wait --timeout 2s", succeeds=False), "restart its container")
+
+
+def change_mounts(layer: Path) -> None:
+    machines, cloud = boot(layer)
+    for machine in machines[:2]:
+        machine.write("srv/nginx.conf", "user www-data; events { } http { include /sites/*.conf; }\n")
+        for name in ("sites", "other"):
+            machine.write(f"srv/{name}/shop.conf", f"server {{ listen 80; return 200 {name}; }}")
+        mount_sites(machine, "/srv/sites:/sites")
+
+    with cloud.running(layer / image.PROGRAM):
+        machines[0].shell(INIT)
+        start_cluster(machines)
+        require_healthy(machines)
+
+        master, standby = sorted(machines[:2], key=lambda machine: machine.name != cloud.owner(VIP))
+        compare_mounts(cloud, master, standby)
+        advise_restart(standby=master)
 
 
 def ask_instead_of_guessing(layer: Path) -> None:

@@ -74,6 +74,7 @@ def fit_private_site(layer: Path) -> None:
 CASES: dict[str, Callable[[Path], None]] = {
     "private-site": fit_private_site,
     "container-questions": containerized.ask_instead_of_guessing,
+    "container-mounts": containerized.change_mounts,
     **{name: partial(containerized.exercise, site) for name, site in containerized.SITES.items()},
 }
 

@@ -183,6 +183,7 @@ impl EntryName {
             Self::File(path) => format!("file {}", printable(path)),
             Self::Command(command) => format!("output of `{}`", printable(command)),
             Self::Package(package) => format!("package {}", printable(package)),
+            Self::Unmounted(path) => format!("missing container mount of {}", printable(path)),
         }
     }
 }
@@ -195,6 +196,9 @@ impl Difference {
         match &self.kind {
             DifferenceKind::OnlyHere => format!("{name} is only on {here}"),
             DifferenceKind::OnlyThere => format!("{name} is only on {there}"),
+            DifferenceKind::Differs(_) if matches!(self.name, EntryName::Unmounted(_)) => {
+                format!("{name} affects different files on {here} and {there}")
+            }
             DifferenceKind::Differs(aspects) => {
                 let parts: Vec<String> =
                     aspects.iter().map(|aspect| aspect.describe(here, there)).collect();

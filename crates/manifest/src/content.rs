@@ -56,6 +56,7 @@ pub fn content(
             let version = outside.packages.get(package).ok_or(ContentError::Gone)?;
             version.clone().map(String::into_bytes).map_err(ContentError::None)
         }
+        EntryName::Unmounted(_) => Err(ContentError::DigestOnly),
         EntryName::File(path) => {
             let facts = entry.file.as_ref().ok_or(ContentError::Gone)?;
             let mut whole = Vec::new();

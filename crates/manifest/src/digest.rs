@@ -145,6 +145,7 @@ fn tree_digest<'a>(entries: impl Iterator<Item = (&'a EntryName, Hash, bool)> + 
             EntryName::File(path) => (1, path.as_str()),
             EntryName::Command(command) => (2, command.as_str()),
             EntryName::Package(package) => (3, package.as_str()),
+            EntryName::Unmounted(path) => (4, path.as_str()),
         };
         hash.update([kind]);
         add(&mut hash, text.as_bytes());

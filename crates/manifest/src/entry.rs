@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "String", into = "String")]
 pub struct Hash(pub [u8; 32]);
 
-/// Identifies a manifest entry. Sort order: the shared configuration, files, commands, packages.
+/// Identifies a manifest entry. Sort order: the shared configuration, files, commands, packages, mounts.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EntryName {
@@ -24,6 +24,8 @@ pub enum EntryName {
     Command(String),
     /// The installed version of a package.
     Package(String),
+    /// The compared files at or below this path that the load balancer's container does not mount. Has no content.
+    Unmounted(String),
 }
 
 impl EntryName {
@@ -32,7 +34,7 @@ impl EntryName {
     pub fn path(&self) -> Option<&str> {
         match self {
             Self::File(path) => Some(path),
-            Self::Shared | Self::Command(_) | Self::Package(_) => None,
+            Self::Shared | Self::Command(_) | Self::Package(_) | Self::Unmounted(_) => None,
         }
     }
 }

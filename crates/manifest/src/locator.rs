@@ -90,7 +90,7 @@ impl Locator {
 }
 
 /// Whether `source` is where an editor, an operator or a sync moves `path` in order to replace it.
-fn is_old_version(source: &Path, path: &Path) -> bool {
+pub(crate) fn is_old_version(source: &Path, path: &Path) -> bool {
     let ending =
         source.to_str().zip(path.to_str()).and_then(|(source, path)| source.strip_prefix(path));
     ending.is_some_and(|ending| {

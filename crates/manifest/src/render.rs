@@ -89,7 +89,10 @@ impl DiffDocument {
     fn render_names(&self, entry: &EntryDiff, page: &mut Renderer) {
         let name = match &entry.difference.name {
             EntryName::File(path) => printable(path),
-            name @ (EntryName::Shared | EntryName::Command(_) | EntryName::Package(_)) => {
+            name @ (EntryName::Shared
+            | EntryName::Command(_)
+            | EntryName::Package(_)
+            | EntryName::Unmounted(_)) => {
                 format!(" {}", name.describe())
             }
         };

@@ -1,6 +1,7 @@
 //! Builds the manifest of the configured files, rereading only those that have changed.
 
 mod history;
+mod unmounted;
 
 use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -15,6 +16,7 @@ use vipward_sys::mounts::Mounts;
 
 use self::history::Inherited;
 pub use self::history::{LoadHistory, last_change};
+use self::unmounted::Unmounted;
 use crate::accounts::Accounts;
 use crate::applied::{self, BalancerState, Instance, Load, Loaded, PreviousScan};
 use crate::external::ExternalInputs;
@@ -43,6 +45,8 @@ pub struct Scanner {
     instance: Option<Instance>,
     /// Its mounts, if it is in a container.
     mounts: Option<Mounts>,
+    /// The files that the last running container did not mount. Stopping a container must not change the digest.
+    unmounted: Unmounted,
     /// Whether `/proc` hid the load balancer from the last scan.
     is_hidden: bool,
     /// What an earlier scanner knew, until the first scan that finds the load balancer running.
@@ -82,6 +86,7 @@ impl Scanner {
             load: None,
             instance: None,
             mounts: None,
+            unmounted: Unmounted::new(),
             is_hidden: false,
             inherited: None,
             scans: 0,
@@ -147,6 +152,9 @@ impl Scanner {
             .as_ref()
             .filter(|_| is_container)
             .map(|instance| Mounts::of(instance.main.pid));
+        if is_container {
+            self.add_unmounted(&walk, &mut entries);
+        }
 
         let load = self.instance.as_ref().map(Instance::load);
         self.add_files(walk, load, &mut entries);
@@ -183,6 +191,19 @@ impl Scanner {
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    fn add_unmounted(&mut self, walk: &Walk, entries: &mut Vec<(EntryName, Entry)>) {
+        let files = walk.found.iter().map(|found| Path::new(&found.path));
+        if let Some(mounts) = &self.mounts
+            && let Some(current) = unmounted::find(mounts, self.settings.files.roots(), files)
+        {
+            self.unmounted = current;
+        }
+
+        for (root, digest) in &self.unmounted {
+            entries.push((EntryName::Unmounted(root.clone()), Entry::new(*digest, 0)));
+        }
     }
 
     fn add_files(&mut self, walk: Walk, load: Option<Load>, entries: &mut Vec<(EntryName, Entry)>) {

@@ -47,7 +47,7 @@ pub struct EntryDiff {
     pub difference: Difference,
     /// A one-sentence summary of `difference`.
     pub sentence: String,
-    /// How to remove the difference, if the entry is a leftover or cannot be read.
+    /// How to remove the difference, if the entry is a leftover, cannot be read or is not mounted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
     /// The diff of the entry's content.
@@ -181,10 +181,11 @@ impl DiffDocument {
 }
 
 impl Difference {
-    /// Whether the content is not shown, because it is secret or cannot be read.
+    /// Whether the content is not shown, because it is secret, cannot be read or does not exist.
     #[must_use]
     pub fn is_hidden(&self) -> bool {
-        self.has(|aspect| matches!(aspect, Aspect::Hidden | Aspect::Unreadable { .. }))
+        matches!(self.name, EntryName::Unmounted(_))
+            || self.has(|aspect| matches!(aspect, Aspect::Hidden | Aspect::Unreadable { .. }))
     }
 
     fn has(&self, is_wanted: impl Fn(&Aspect) -> bool) -> bool {
@@ -192,6 +193,10 @@ impl Difference {
     }
 
     fn advice(&self) -> Option<String> {
+        if matches!(self.name, EntryName::Unmounted(_)) {
+            return Some("Give the containers the same mounts and files.".to_owned());
+        }
+
         let EntryName::File(path) = &self.name else { return None };
         let (fix, pattern) = match leftover_exclusion(Path::new(path)) {
             Some(pattern) => (

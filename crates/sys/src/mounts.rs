@@ -113,6 +113,14 @@ impl Mounts {
         self.containing(path).is_some_and(|mount| !mount.is_deleted)
     }
 
+    /// Whether a path of the host is mounted, in any version, and no other mount hides it.
+    #[must_use]
+    pub fn includes(&self, path: &Path) -> bool {
+        let mut inside =
+            self.shared.iter().filter_map(|mount| rebase(path, &mount.source, &mount.target));
+        inside.any(|inside| self.translate(&inside).is_some_and(|source| source == path))
+    }
+
     fn translate(&self, path: &Path) -> Option<PathBuf> {
         let mut above =
             path.ancestors().take_while(|above| !self.private.iter().any(|point| point == above));

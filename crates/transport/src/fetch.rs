@@ -512,5 +512,6 @@ fn describe_entry(name: &EntryName) -> String {
         EntryName::File(path) => format!("the file {}", path.escape_debug()),
         EntryName::Command(command) => format!("the output of `{}`", command.escape_debug()),
         EntryName::Package(package) => format!("the package {}", package.escape_debug()),
+        EntryName::Unmounted(_) => name.describe(),
     }
 }

@@ -71,7 +71,8 @@ pub(super) async fn check(identified: &NodeIdentity, path: &Path, findings: &mut
             EntryName::File(_)
             | EntryName::Shared
             | EntryName::Command(_)
-            | EntryName::Package(_) => String::new(),
+            | EntryName::Package(_)
+            | EntryName::Unmounted(_) => String::new(),
         };
         findings.problem(&format!("consistency: {message}{advice}"));
     }

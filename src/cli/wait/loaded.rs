@@ -40,6 +40,14 @@ async fn problem(client: &Client) -> Result<Option<String>, ClientError> {
     let balancer = discovery.find(&locator);
 
     let pending = may_need_reload(balancer, &unloaded.files);
+    if let Some(container) = balancer.and_then(|balancer| balancer.container.as_ref())
+        && let Some(files) =
+            file_list(pending.iter().filter(|path| !container.mounts.shows(Path::new(path))))
+    {
+        return Ok(Some(format!(
+            "the load balancer has not loaded the change to {files}; restart its container, or use --allow-unloaded"
+        )));
+    }
     if let Some(files) = file_list(pending.into_iter()) {
         return Ok(Some(format!(
             "the load balancer has not loaded the change to {files}; reload it or, if it has rejected the reload, see \

@@ -16,7 +16,7 @@ use super::records::Records;
 use super::report::Report;
 use super::settings::LocalFile;
 use super::{files, trust};
-use crate::site::file_list;
+use crate::site::{container, file_list};
 
 /// The changes for which the operator's consent is requested.
 pub(crate) struct Proposal {
@@ -246,11 +246,14 @@ impl<'a> Source<'a> {
         }
 
         let Some(balancer) = Balancer::find(local, instance.as_ref(), &mut report.warnings) else {
-            report.not_copied.push(
-                "the compared files, because the command that loads them is unknown: start the load balancer or set \
+            let alternative = if instance.is_none() { "start the load balancer or " } else { "" };
+            report.not_copied.push(format!(
+                "the compared files, because the command that loads them is unknown: {alternative}set \
                  `consistency.pull_reload`, and run `sudo vipward sync` again"
-                    .to_owned(),
-            );
+            ));
+
+            let advice = instance.and_then(|instance| container::sync_advice(&instance, compared));
+            report.warnings.extend(advice.unwrap_or_default().lines().map(str::to_owned));
             return Ok((no_files(context)?, None));
         };
 

@@ -250,7 +250,10 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
     let problems = manifest.problems().map(|it| (it.0.clone(), problem(it)));
     let files = manifest.entries.keys().filter_map(|name| match name {
         EntryName::File(path) => Some(path.into()),
-        EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => None,
+        EntryName::Shared
+        | EntryName::Command(_)
+        | EntryName::Package(_)
+        | EntryName::Unmounted(_) => None,
     });
     Ok(ScanSummary {
         contents: Digest(manifest.contents_digest().0),
@@ -272,7 +275,10 @@ impl Settings {
         let manifest = Scanner::new(rules).scan(&ExternalInputs::default());
         let files = manifest.problems().filter_map(|(name, why)| match name {
             EntryName::File(path) => Some((path.into(), problem((name, why)))),
-            EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => None,
+            EntryName::Shared
+            | EntryName::Command(_)
+            | EntryName::Package(_)
+            | EntryName::Unmounted(_) => None,
         });
         Ok(files.collect())
     }

@@ -246,7 +246,10 @@ impl Drop for Nginx {
 pub(super) fn names(manifest: &Manifest) -> Vec<String> {
     let name = |name: &EntryName| match name {
         EntryName::File(path) => path.rsplit('/').next().unwrap_or_default().to_owned(),
-        EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => format!("{name:?}"),
+        EntryName::Shared
+        | EntryName::Command(_)
+        | EntryName::Package(_)
+        | EntryName::Unmounted(_) => format!("{name:?}"),
     };
     manifest.unapplied().map(name).collect()
 }

@@ -104,7 +104,10 @@ impl World {
         let manifest = Scanner::new(settings(tree, "lb-b")).scan(&ExternalInputs::default());
         let named = |name: EntryName| match name {
             EntryName::File(path) => EntryName::File(path.replacen(tree, &self.root(), 1)),
-            name @ (EntryName::Shared | EntryName::Command(_) | EntryName::Package(_)) => name,
+            name @ (EntryName::Shared
+            | EntryName::Command(_)
+            | EntryName::Package(_)
+            | EntryName::Unmounted(_)) => name,
         };
         let entries = manifest.entries.into_iter().map(|(name, entry)| (named(name), entry));
         Manifest { entries: entries.collect() }

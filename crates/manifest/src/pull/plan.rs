@@ -198,7 +198,7 @@ impl Planner<'_> {
             EntryName::Package(_) => {
                 Err("cannot be pulled: install the same version on this node".to_owned())
             }
-            EntryName::Command(_) => {
+            EntryName::Command(_) | EntryName::Unmounted(_) => {
                 self.plan.dependent_entries.push(difference.name.clone());
                 Ok(())
             }
@@ -367,9 +367,11 @@ impl Planner<'_> {
 
     /// Performs the checks that depend on all differences together.
     fn check_whole(&mut self, differences: &[Difference]) {
-        let commands_alone = self.plan.is_empty()
-            && differences.iter().all(|found| matches!(found.name, EntryName::Command(_)));
-        if commands_alone {
+        let has_only_dependents = self.plan.is_empty()
+            && differences
+                .iter()
+                .all(|found| matches!(found.name, EntryName::Command(_) | EntryName::Unmounted(_)));
+        if has_only_dependents {
             for name in self.plan.dependent_entries.drain(..) {
                 self.refused.push((name, "differs, but no file differs".to_owned()));
             }

@@ -93,7 +93,10 @@ impl Staging {
     pub fn add(&mut self, name: &EntryName, content: &[u8]) -> Result<(), PullError> {
         let index = match name {
             EntryName::File(path) => self.index.get(path).copied(),
-            EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => None,
+            EntryName::Shared
+            | EntryName::Command(_)
+            | EntryName::Package(_)
+            | EntryName::Unmounted(_) => None,
         };
         let open = |index: &usize| {
             let pending = self.changes.get(*index).filter(|pending| pending.step.is_none());

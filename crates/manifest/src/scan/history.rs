@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CachedFile, LIMITS, Scanner};
+use super::{CachedFile, LIMITS, Scanner, Unmounted};
 use crate::applied::{self, BalancerState, Load, Loaded};
 use crate::stamp::Meta;
 use crate::walk::{Resolved, Walk, directories, walk};
@@ -20,6 +20,8 @@ pub struct LoadHistory {
     load: Load,
     rules_id: Hash,
     files: BTreeMap<String, FileHistory>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    unmounted: Unmounted,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -50,6 +52,7 @@ impl Scanner {
     /// Uses an earlier scanner's history for the first scan that finds the load balancer running.
     pub fn inherit(&mut self, history: LoadHistory, machine_boot: &str) {
         let is_same_boot = history.machine_boot == machine_boot;
+        self.unmounted.clone_from(&history.unmounted);
         self.inherited = Some(Inherited { history, is_same_boot });
     }
 
@@ -62,7 +65,13 @@ impl Scanner {
             (path.clone(), FileHistory { content: known.content, inode, loaded: known.loaded })
         });
         let (machine_boot, rules_id) = (machine_boot.to_owned(), self.settings.rules_id);
-        Some(LoadHistory { machine_boot, load, rules_id, files: files.collect() })
+        Some(LoadHistory {
+            machine_boot,
+            load,
+            rules_id,
+            files: files.collect(),
+            unmounted: self.unmounted.clone(),
+        })
     }
 
     /// Identifies the load balancer's latest start or reload as of the last scan, or is `None` if that scan found no

@@ -61,7 +61,10 @@ impl Tree {
         let root = format!("{}/", self.directory.path().display());
         let short = |name: &EntryName| match name {
             EntryName::File(path) => Some(path.strip_prefix(&root).unwrap_or("").to_owned()),
-            EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => None,
+            EntryName::Shared
+            | EntryName::Command(_)
+            | EntryName::Package(_)
+            | EntryName::Unmounted(_) => None,
         };
         manifest.entries.keys().filter_map(short).collect()
     }

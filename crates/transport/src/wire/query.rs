@@ -118,6 +118,7 @@ impl PeerQuery {
                     EntryName::File(path) => ("file", path.as_str()),
                     EntryName::Command(command) => ("command", command.as_str()),
                     EntryName::Package(package) => ("package", package.as_str()),
+                    EntryName::Unmounted(path) => ("unmounted", path.as_str()),
                 };
                 query.append_pair("kind", kind);
                 query.append_pair("name", name);
@@ -183,6 +184,7 @@ impl PeerQuery {
                     "file" => EntryName::File(name),
                     "command" => EntryName::Command(name),
                     "package" => EntryName::Package(name),
+                    "unmounted" => EntryName::Unmounted(name),
                     _ => return None,
                 };
                 let digest = hash(get("digest")?)?;
