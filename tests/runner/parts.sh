@@ -268,17 +268,22 @@ part_docs() {
 
 part_terraform() { suite tests/terraform/run; }
 
-part_terraform-apply() {
+# apply_examples [EXAMPLE...]
+apply_examples() {
     prepared tests/terraform/run || return 0
     if [[ $EUID -ne 0 ]]; then # The daemons must not touch this machine's addresses.
         skip "applying the examples" "dropping the daemons' capabilities requires root"
     elif localstack/run install; then
         build_program
-        count tests/terraform/apply
+        count tests/terraform/apply "$@"
     else
         skip "applying the examples" "cannot install LocalStack (see above)"
     fi
 }
+
+part_terraform-apply() { apply_examples self-healing minimal; }
+
+part_terraform-all() { apply_examples; }
 
 part_package-build() {
     need_package_tools || { skip "package/build" "required tools are missing (see above)"; return; }
@@ -290,7 +295,6 @@ part_package-build() {
 part_package() {
     prepared package/test || return 0
     count package/test
-    count tests/installed/new_user.py lan
 }
 
 part_first-hour() {
@@ -300,7 +304,7 @@ part_first-hour() {
 
 part_first-hour-all() {
     prepared package/test || return 0
-    count tests/installed/new_user.py {elastic,secondary}-ip+{witness,arbiter}
+    count tests/installed/new_user.py lan {elastic,secondary}-ip+{witness,arbiter}
 }
 
 # chaos ARGUMENT...
@@ -398,7 +402,9 @@ part_lab() { suite tests/lab/run --at-once "$labs" --alone skip; }
 
 part_lab-alone() { suite tests/lab/run --alone only --directory "$logs/lab-alone"; }
 
-part_lvs() { suite tests/lvs/run; }
+part_lvs() { suite tests/lvs/run "director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes"; }
+
+part_lvs-all() { suite tests/lvs/run; }
 
 part_lvs-nftables() { suite tests/lvs/run nftables; }
 
