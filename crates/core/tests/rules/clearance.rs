@@ -181,16 +181,17 @@ fn former_master_is_needed_until_its_traffic_has_left() {
 }
 
 #[test]
-fn former_master_is_needed_while_announced_vips_depend_on_its_vote() {
+fn standby_is_needed_while_announced_vips_depend_on_its_vote() {
     let mut net = Net::new([A, B, W].map(announced));
-    net.run(H * 60);
-    switch_over(&mut net);
+    net.run(H * 20);
+    let state = KernelState::Is(Presence::Present);
+    net.input(A, Input::Kernel { group: WEB, address: AddressId(0), state });
     net.run(H * 10);
-    assert_eq!(net.node_status(A).need_for(A), None);
+    assert_eq!(net.node_status(A).need_for(B), None);
 
     net.kill(W);
     net.run(H * 10);
-    assert_eq!(net.node_status(A).need_for(A), Some((WEB, Need::Vote)));
+    assert_eq!(net.node_status(A).need_for(B), Some((WEB, Need::Vote)));
 }
 
 #[test]
