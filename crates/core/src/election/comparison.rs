@@ -66,6 +66,7 @@ impl Group {
         let checks = self.comparative_checks(shared).map(|(config, check)| CheckReport {
             name: config.name.as_str().into(),
             is_passing: check.state == CheckState::Passing,
+            is_failing: check.state == CheckState::Failing,
             is_unavailable: check.runs.is_unavailable,
             passes: check.runs.passes(shared.now, shared.load()),
         });

@@ -158,7 +158,9 @@ impl Node {
                 | Outage::NotConfigured { holder: node }
                 | Outage::ReturnsErrors { holder: node }
                 | Outage::NotForwarding { holder: node } => *node,
-                Outage::NoMaster { .. } | Outage::ProbeFails { .. } => me,
+                Outage::NoMaster { .. } | Outage::ProbeFails { .. } | Outage::SiteFails { .. } => {
+                    me
+                }
             };
             let pages = |name: &AlarmName| {
                 name.group() == Some(group.id) && name.severity() == Severity::Page

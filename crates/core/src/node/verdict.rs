@@ -35,11 +35,9 @@ impl Node {
         let mut clearance =
             if departing.is_empty() { finding.clearance() } else { Clearance::AwaitsMaster };
 
-        if let Finding::Ok { holder, .. } | Finding::AtRisk { holder, .. } = finding
-            && (self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
-                || holder == self.shared.config.me && self.all_peer_probes_fail(group))
+        if let Some(outage) = finding.served_by().and_then(|holder| self.site_outage(group, holder))
         {
-            finding = Finding::Down(Outage::ProbeFails { holder });
+            finding = Finding::Down(outage);
             clearance = clearance.max(finding.clearance());
         }
 
@@ -65,6 +63,18 @@ impl Node {
             safe,
             able,
         }
+    }
+
+    /// The outage that requests for the site show, although `holder` is otherwise able to serve.
+    fn site_outage(&self, group: &Group, holder: NodeId) -> Option<Outage> {
+        if self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
+            || holder == self.shared.config.me && self.all_peer_probes_fail(group)
+        {
+            return Some(Outage::ProbeFails { holder });
+        }
+
+        let checks = group.comparison_of(&self.shared, holder).checks;
+        checks.iter().any(|check| check.is_failing).then_some(Outage::SiteFails { holder })
     }
 
     /// Whether every reachable peer that can probe reports `vip-unreachable`. The master cannot probe its own VIP.

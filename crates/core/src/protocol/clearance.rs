@@ -57,7 +57,9 @@ impl Finding {
         match self {
             Self::Ok { .. } => Clearance::Granted,
             Self::AtRisk { risk, .. } => risk.clearance(),
-            Self::Down(Outage::ProbeFails { .. }) => Clearance::AwaitsChecks,
+            Self::Down(Outage::ProbeFails { .. } | Outage::SiteFails { .. }) => {
+                Clearance::AwaitsChecks
+            }
             Self::Down(_) | Self::CutOff { .. } | Self::Refused { .. } => Clearance::AwaitsMaster,
         }
     }

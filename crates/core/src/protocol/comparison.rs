@@ -35,6 +35,8 @@ pub struct CheckReport {
     pub name: Arc<str>,
     /// Whether the check is passing, according to `rise` and `fall`.
     pub is_passing: bool,
+    /// Whether it is failing. A check without enough results is neither passing nor failing.
+    pub is_failing: bool,
     /// Whether its last failure was [`RunOutcome::Unavailable`].
     pub is_unavailable: bool,
     /// `None` unless the last run passed.

@@ -159,6 +159,11 @@ pub enum Outage {
         /// The owner of the addresses.
         holder: NodeId,
     },
+    /// A comparative check fails on the owner of the addresses, and no standby is known to do better.
+    SiteFails {
+        /// The owner of the addresses.
+        holder: NodeId,
+    },
     /// The owner of the addresses cannot forward an LVS service.
     NotForwarding {
         /// The owner of the addresses.

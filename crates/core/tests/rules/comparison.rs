@@ -129,6 +129,21 @@ fn master_that_does_not_recover_from_a_shared_failure_yields_after_thirty_second
 }
 
 #[test]
+fn every_node_reports_a_shared_failure_as_down_while_it_lasts() {
+    let mut site = Site::new();
+    site.steady(4, [Failed, Failed]);
+    for node in [A, B, W] {
+        let verdict = verdict(&site.net, node);
+        assert_eq!(verdict.finding, Finding::Down(Outage::SiteFails { holder: A }));
+        assert_eq!(verdict.clearance, Clearance::AwaitsChecks);
+        assert_eq!(site.net.alarms(node), []);
+    }
+
+    site.steady(3, [Passed, Passed]);
+    assert_eq!([A, B, W].map(|node| verdict(&site.net, node).finding.level()), [Level::Ok; 3]);
+}
+
+#[test]
 fn lasting_random_errors_of_a_shared_backend_move_nothing() {
     let (mut site, mut random) = (Site::new(), Random::new(1));
     site.run(1_800, |_, _, _| fails_if(random.below(100) < 30));

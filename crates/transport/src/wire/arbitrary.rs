@@ -182,6 +182,7 @@ fn comparison(is_full: bool) -> vipward_core::ComparisonReport {
         checks: vec![CheckReport {
             name: "site".into(),
             is_passing: false,
+            is_failing: true,
             is_unavailable: true,
             passes,
         }],

@@ -27,6 +27,8 @@ struct WireCheck {
     name: String,
     is_passing: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_failing: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_unavailable: bool,
     /// The ages of the first and the last of the consecutive passed runs.
     passes_us: Option<(u64, u64)>,
@@ -44,6 +46,7 @@ impl WireComparison {
         let checks = report.checks.iter().map(|check| WireCheck {
             name: check.name.to_string(),
             is_passing: check.is_passing,
+            is_failing: check.is_failing,
             is_unavailable: check.is_unavailable,
             passes_us: check
                 .passes
@@ -64,6 +67,7 @@ impl WireComparison {
         let checks = self.checks.iter().take(MAX_CHECKS).map(|check| CheckReport {
             name: sanitize_text(&check.name),
             is_passing: check.is_passing,
+            is_failing: check.is_failing,
             is_unavailable: check.is_unavailable,
             passes: check.passes_us.map(|(first, last)| Passes {
                 first_age: Duration::from_micros(first),

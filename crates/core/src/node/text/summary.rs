@@ -160,6 +160,9 @@ impl Node {
             Outage::ReturnsErrors { holder } => {
                 format!("{} holds {what}, but fails a check that a standby passes", name(holder))
             }
+            Outage::SiteFails { holder } => {
+                format!("{} holds {what}, but its site returns errors", name(holder))
+            }
             Outage::NotForwarding { holder } => {
                 format!("{} holds {what}, but cannot forward an LVS service", name(holder))
             }
