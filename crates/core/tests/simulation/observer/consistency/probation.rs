@@ -144,6 +144,10 @@ impl Observer {
     /// Checks the configuration of a node that has completed its probation. It must match the reference configuration,
     /// the master's files, or the node's own configuration before its absence, or be ahead of the master. Otherwise an
     /// operator must have admitted it.
+    ///
+    /// EXEMPTION: I5. A node may finish its probation without the reference configuration if every other load balancer
+    /// reports the node's configuration. Reason: No node has a better one, and I5 already lets such a node be elected
+    /// (rule: cold start).
     pub(in crate::observer) fn check_completed_probation(&mut self) {
         let Some(node) = self.consistency.served.take() else { return };
         let eligibility = &self.incarnations[node].eligibility;
@@ -155,6 +159,7 @@ impl Observer {
         let oldest = eligibility.sent_reference.min(eligibility.received_reference);
         let equal = equal
             || self.has_master_contents(node, oldest)
+            || self.is_cold_start(node, node, digest)
             || eligibility.passed && self.may_be_ahead(node, oldest);
         let equal =
             equal || known.iter().flatten().any(|it| self.has_missed_nothing(node, digest, it));
