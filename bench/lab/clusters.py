@@ -45,6 +45,13 @@ def vipward_settings(groups: tuple[Group, ...], *, checks_site: bool = False) ->
     return Settings(**CLOUD_DEFAULTS, groups=groups, checks=tuple(checks), extra=table("[consistency]", consistency))
 
 
+def probed_settings() -> Settings:
+    """The settings that `vipward init --seamless --probe` writes."""
+    (group,) = active_standby(seamless=True)
+    group.keys["probe"] = {"http": f"http://{PUBLIC[0]}/"}
+    return vipward_settings((group,), checks_site=True)
+
+
 def set_workers(host: Host, count: int) -> None:
     """Each worker gets its own listener, because the lab's site has `reuseport`."""
     host.files.edit("worker_processes 1;", f"worker_processes {count};", "nginx.conf")

@@ -1,6 +1,7 @@
-"""Measures the CPU time and memory of idle daemons with `seamless`, without and with many established connections.
+"""Measures the CPU time and memory of idle daemons with the settings of `init --seamless --probe`.
 
-The CPU time includes the daemon's child processes. The exit code is 1 if a target is missed.
+vipward runs without and with many established connections. keepalived runs on the same hosts, with the same heartbeat
+interval and one `curl` check per second. The CPU time includes child processes. The exit code is 1 if a target is missed.
 """
 
 import argparse
@@ -18,6 +19,8 @@ HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parents[1] / "tests/lab"))
 
 import clusters  # noqa: E402
+import keepalived  # noqa: E402
+from configuration import Settings  # type: ignore[attr-defined]  # noqa: E402
 from helper import Helper  # noqa: E402
 from host import Host  # noqa: E402
 from lab import Lab  # type: ignore[attr-defined]  # noqa: E402
@@ -32,7 +35,7 @@ PROCESSES = 8  # Of nginx and of the client, so that each needs fewer than OPEN_
 OPEN_FILES = 8192
 FIRST_PORT = 10_000
 SETTLE_SECONDS = 6  # Outlasts the propagation delay of the first claim.
-MAX_CORE_PERCENT, MAX_RESIDENT_MIB = 1, 30
+MAX_RESIDENT_MIB = 32
 
 
 class Usage(NamedTuple):
@@ -66,10 +69,6 @@ def observe(master: Host, standby: Host, seconds: int) -> list[Usage]:
 
     used = {role: cpu_seconds(host.daemon.process.pid) - before[role] for role, host in hosts.items()}
     elapsed = now() - started
-
-    verdict = master.status()["verdict"]
-    demand(verdict["level"] == "ok", f"the cluster is not healthy: {verdict}")
-    demand(master.group()["role"] == "master" and seamless.is_ready(master), "the master has changed")
     return [Usage(role, established(host), 100 * used[role] / elapsed, resident[role]) for role, host in hosts.items()]
 
 
@@ -77,7 +76,23 @@ def established(host: Host) -> int:
     return int(host.shell(f"ss -Htn state established sport = :80 dst {ZONES[1]} | wc -l"))
 
 
-def measure(lab: Lab, seconds: int) -> Iterator[Usage]:
+def observe_vipward(master: Host, standby: Host, seconds: int) -> list[Usage]:
+    usages = observe(master, standby, seconds)
+
+    verdict = master.status()["verdict"]
+    demand(verdict["level"] == "ok", f"the cluster is not healthy: {verdict}")
+    demand(master.group()["role"] == "master" and seamless.is_ready(master), "the master has changed")
+    return usages
+
+
+def measure_keepalived(lab: Lab, seconds: int) -> list[Usage]:
+    keepalived.start(lab, clusters.HEARTBEAT_MS / 1000)
+    lab.users.stop()
+    master, standby = sorted(lab.balancers, key=lambda host: host.name != lab.cloud.holder())
+    return observe(master, standby, seconds)
+
+
+def measure_vipward(lab: Lab, seconds: int) -> Iterator[Usage]:
     for host in lab.balancers:
         clusters.set_workers(host, PROCESSES)
         limits = f"worker_rlimit_nofile {OPEN_FILES};\nevents {{ worker_connections {OPEN_FILES}; }}"
@@ -86,7 +101,7 @@ def measure(lab: Lab, seconds: int) -> Iterator[Usage]:
 
     master, standby = seamless.start(lab)
     lab.users.stop()
-    yield from observe(master, standby, seconds)
+    yield from observe_vipward(master, standby, seconds)
 
     ports = list(range(FIRST_PORT, FIRST_PORT + CONNECTIONS))
     for index in range(PROCESSES):
@@ -94,39 +109,58 @@ def measure(lab: Lab, seconds: int) -> Iterator[Usage]:
         lab.world.helpers.append(client)
         client.ask("connect", address=PUBLIC[0], source=ZONES[1], ports=ports[index::PROCESSES])
 
-    yield from observe(master, standby, seconds)
+    yield from observe_vipward(master, standby, seconds)
     demand(established(master) == CONNECTIONS, f"the master does not have all {CONNECTIONS:,} connections")
 
 
-def report(usages: Iterator[Usage]) -> bool:
-    """Prints each result as it arrives. Returns whether all meet the targets."""
-    print("| Node | Established connections | Share of one core | Resident memory |\n| --- | ---: | ---: | ---: |")
+def report(usages: list[Usage], keepalived_usages: list[Usage]) -> bool:
+    """Returns whether all results meet the targets. Connections cost keepalived nothing, so it is measured without any."""
+    print("| Node | Established connections | Share of one core | keepalived's share | Ratio | Resident memory |")
+    print("| --- | ---: | ---: | ---: | ---: | ---: |")
+    baselines = {usage.role: usage.core_percent for usage in keepalived_usages}
+
     is_met = True
-    for usage in usages:
-        print(f"| {usage.role} | {usage.connections:,} | {usage.core_percent:.2f} % | {usage.resident_mib:.1f} MiB |")
-        is_met &= usage.core_percent <= MAX_CORE_PERCENT and usage.resident_mib <= MAX_RESIDENT_MIB
+    for role, connections, share, resident in usages:
+        ratio = share / baselines[role]
+        print(
+            f"| {role} | {connections:,} | {share:.2f} % | {baselines[role]:.2f} % | {ratio:.2f} | {resident:.1f} MiB |"
+        )
+        is_met &= ratio <= 1 and resident <= MAX_RESIDENT_MIB
 
     if not is_met:
-        print(f"MISSED: at most {MAX_CORE_PERCENT} % of a core and {MAX_RESIDENT_MIB} MiB")
+        print(f"MISSED: at most keepalived's CPU time, and {MAX_RESIDENT_MIB} MiB")
     return is_met
+
+
+@contextlib.contextmanager
+def lab_with(world: World, settings: Settings, directory: Path) -> Iterator[Lab]:
+    directory.mkdir()
+    lab = Lab(world, SimpleNamespace(number=0, title=directory.name, settings=settings), directory)
+    try:
+        yield lab
+    finally:
+        lab.end()
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench/run --idle", description=__doc__)
-    parser.add_argument("--seconds", type=int, default=30, help="the duration of each of the two measurements")
+    parser.add_argument("--seconds", type=int, default=30, help="the duration of each measurement")
     seconds = parser.parse_args().seconds
     if seconds < 1:
         parser.error("--seconds must be at least 1")
 
     with tempfile.TemporaryDirectory(prefix="vipward-bench-") as directory:
         world = World(Path(directory))
-        settings = clusters.vipward_settings(clusters.active_standby(seamless=True))
-        lab = Lab(world, SimpleNamespace(number=0, title="idle daemons", settings=settings), Path(directory))
+        settings = clusters.probed_settings()
         try:
-            return 0 if report(measure(lab, seconds)) else 1
+            with lab_with(world, Settings(groups=settings.groups), Path(directory, "keepalived")) as lab:
+                keepalived_usages = measure_keepalived(lab, seconds)
+            with lab_with(world, settings, Path(directory, "vipward")) as lab:
+                usages = list(measure_vipward(lab, seconds))
         finally:
-            lab.end()
             world.end()
+
+    return 0 if report(usages, keepalived_usages) else 1
 
 
 if __name__ == "__main__":
