@@ -112,6 +112,9 @@ impl World {
     }
 
     /// Whether a master serves the group and can verify that, and `node` reaches that master or one of its voters.
+    ///
+    /// EXEMPTION: I10. A node may report `DOWN` if it reaches the master only through nodes that have not joined.
+    /// Reason: They grant no lease, so their replies do not show that the master is alive.
     fn has_evidence_of_service(&self, node: usize, group: usize) -> bool {
         let master = self.server(group).filter(|server| self.master_of(group) == Some(*server));
         master.is_some_and(|master| {
