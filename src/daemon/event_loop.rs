@@ -22,6 +22,7 @@ use vipward_host::kernel::{AnnouncedAddresses, PermitThread};
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Transport};
 
+use super::inbox::Inbox;
 use super::timer::Timer;
 
 /// How often the loop checks whether a delayed permit has been closed.
@@ -115,7 +116,7 @@ impl EventLoop {
     /// Runs until the core has stopped. Returns the transport, which is still open.
     pub(crate) async fn run(
         mut self,
-        mut inputs: mpsc::Receiver<Input>,
+        mut inbox: Inbox,
         mut requests: mpsc::Receiver<CoreRequest>,
     ) -> Transport {
         let mut timer = Timer::new()
@@ -123,6 +124,7 @@ impl EventLoop {
             .ok();
 
         loop {
+            inbox.yield_to_links().await;
             if self.release_held() {
                 return self.outputs.transport;
             }
@@ -131,7 +133,7 @@ impl EventLoop {
             let input = tokio::select! {
                 biased;
                 // Messages take precedence over timers, so that those that arrived during a pause are handled first.
-                Some(input) = inputs.recv(), if has_room => input,
+                Some(input) = inbox.receive(), if has_room => input,
                 Some(request) = requests.recv(), if has_room => match self.on_request(request) {
                     Some(input) => input,
                     None => continue,

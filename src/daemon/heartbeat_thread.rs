@@ -9,6 +9,7 @@ use vipward_host::kernel::{PermitThread, Permits};
 use vipward_transport::{self as transport, Fetcher, IncomingQuery, Stats, Transport};
 
 use super::event_loop::{CoreRequest, EventLoop, Outputs};
+use super::inbox::Inbox;
 use super::realtime;
 use super::start::RunError;
 
@@ -98,7 +99,7 @@ impl HeartbeatThread {
             );
         }
 
-        let permits = match PermitThread::spawn(self.permits, self.inputs.clone()) {
+        let permits = match PermitThread::spawn(self.permits, self.inputs) {
             Ok(permits) => permits,
             Err(source) => {
                 let _ =
@@ -108,7 +109,8 @@ impl HeartbeatThread {
         };
 
         runtime.block_on(async move {
-            let bind = transport::bind(self.links, self.inputs, self.stats);
+            let (inbox, link_inputs) = Inbox::new(inputs);
+            let bind = transport::bind(self.links, link_inputs, self.stats);
             let transport: Transport = match bind.await {
                 Ok(transport) => transport,
                 Err(error) => {
@@ -129,7 +131,7 @@ impl HeartbeatThread {
             };
 
             // Run the loop as a task: waking the future of `block_on` needs a system call, even from this thread.
-            match tokio::spawn(EventLoop::new(self.node, outputs).run(inputs, asks)).await {
+            match tokio::spawn(EventLoop::new(self.node, outputs).run(inbox, asks)).await {
                 // Close the listener last, because peers treat a closed one as a dead process.
                 Ok(transport) => transport.shutdown().await,
                 Err(error) => tracing::error!(%error, "the heartbeat loop ended"),

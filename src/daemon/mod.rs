@@ -57,6 +57,7 @@ mod gauges;
 mod heartbeat_thread;
 mod host_metrics;
 mod identity;
+mod inbox;
 mod journals;
 mod listen_watch;
 mod lvs_directors;

@@ -30,10 +30,8 @@ use super::observers::{ApiObserver, stats};
 use super::providers::{Cloud, ProviderSet};
 use super::queues::{self, OutputSenders};
 use super::subsystems::Subsystems;
-use super::{reload, startup_checks, translate};
+use super::{inbox, reload, startup_checks, translate};
 
-/// The maximum number of inputs queued for the core. Far more than normal operation needs.
-const INPUT_CAPACITY: usize = 4096;
 /// How long an idle blocking thread is kept. Longer than the interval between host metric samples.
 const THREAD_KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(25);
 /// How long each stage of the shutdown waits for pending writes.
@@ -211,7 +209,7 @@ impl Daemon {
             .map(|settings| Arbiter::connect(settings, cloud.provider().ec2(), observer))
             .map(|arbiter| arbiter_cell.get_or_init(|| arbiter).clone());
 
-        let (inputs, core_inputs) = mpsc::channel(INPUT_CAPACITY);
+        let (inputs, core_inputs) = mpsc::channel(inbox::CAPACITY);
         let is_lost = loaded.durable.is_none() && loaded.foreign.is_none();
         if loaded.maintenance || is_lost && journal::ends_in_maintenance(&config.state.directory) {
             // Repeat the operator's command: losing the state file must not make this node eligible.

@@ -58,9 +58,15 @@ def many_vips(lab: Lab) -> None:
     for node, subnet in subnets.items():
         node.shell(f"ip address add {subnet}")
     try:
-        for node in lab:
-            node.start()
-        master, _ = lab.healthy()
+        # Two healthy load balancers could divide the groups, because each examines one address after another.
+        master, standby = lab.balancers
+        standby.daemon.start()
+        master.start()
+        lab.witness.start()
+        wait_until("every group has a master", lambda: len(master.elections_won()) >= len(lab.settings.groups))
+        standby.start()
+        lab.healthy()
+
         lab.users.start(VIP)
         lab.users.served_by(master, target=VIP)
         wait_until("the interface has every VIP", lambda: master.shell("ip -o address").count("inet 10.50.") > 1000)
