@@ -3,7 +3,7 @@
 import os
 from concurrent.futures import ThreadPoolExecutor
 
-from configuration import Group
+from configuration import FATAL_NGINX, Group
 from lab import Lab, demand, hold_for, wait_until
 from lan import ANNOUNCED, VIP, Wire
 from records import now
@@ -51,6 +51,7 @@ def locked_firewall(lab: Lab) -> str:
     "announced",
     "1,000 VIPs start without a lost lease or a thread for each",
     groups=ANNOUNCED + FULL_GROUPS,
+    checks=(FATAL_NGINX,),
     alone=True,
 )
 def many_vips(lab: Lab) -> None:
