@@ -19,7 +19,8 @@ GUEST_SLOWDOWN = 2
 
 def main() -> int:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--guest", action="store_true")
+    parser.add_argument("--emulated", action="store_true", help="allow for a slow CPU")
+    parser.add_argument("--oldest", action="store_true", help="require Linux 6.1 and nft 0.9.8")
     parser.add_argument("program", type=Path)
     parser.add_argument("words", nargs="*")
     options = parser.parse_args()
@@ -30,11 +31,11 @@ def main() -> int:
     versions = f"Linux {platform.release()}, {run('nft', '--version').strip()}"
     print(versions, flush=True)
     require(
-        not options.guest or ("Linux 6.1." in versions and "v0.9.8" in versions),
+        not options.oldest or ("Linux 6.1." in versions and "v0.9.8" in versions),
         "the guest has different versions; run this on Debian 12",
     )
 
-    cluster = Cluster(options.program, GUEST_SLOWDOWN if options.guest else 1)
+    cluster = Cluster(options.program, GUEST_SLOWDOWN if options.emulated else 1)
     for case in cases:
         name = case.__name__.replace("_", " ")
         try:

@@ -84,6 +84,15 @@ python_tools() {
 
 need_package_tools() { need dh debhelper && need debootstrap debootstrap && need systemd-nspawn systemd-container; }
 
+# With RUSTC, that compiler must already have the standard library for arm64.
+need_arm_tools() {
+    local tools
+    tools=$(realpath "$target")/zig
+    PATH=$tools/bin:$PATH
+    need dh debhelper && python3 -m venv "$tools" && pip install -q cargo-zigbuild==0.24.1 ziglang==0.17.1 &&
+        { [[ -n ${RUSTC:-} ]] || rustup target add aarch64-unknown-linux-gnu; }
+}
+
 need_acceptance_tools() { need_package_tools && need ssh openssh-client && need nft nftables; }
 
 need_lint_tools() { need_cargo_deny && need_actionlint && need shellcheck shellcheck && python_tools; }
@@ -411,6 +420,13 @@ part_lvs-nftables() { suite tests/lvs/run nftables; }
 part_connections() { suite tests/connections/run; }
 
 part_kernels() { suite tests/connections/run --guest; }
+
+part_arm() {
+    need_arm_tools || { skip "the arm64 package" "required tools are missing (see above)"; return; }
+    build_program
+    check "package/build arm64" package/build arm64
+    count package/test-arm "$target"/package/*_arm64.deb
+}
 
 part_keepalived() { suite tests/keepalived/run; }
 
