@@ -9,7 +9,8 @@ from typing import Any
 from harness.catalogue import backend
 from harness.catalogue.sites import CLIENT_ACCOUNT, Feature
 
-from .cluster import CONFIG, Cluster
+from harness.cluster import CONFIG
+from .cluster import Cluster
 from .layout import ADDRESSES, BALANCERS, Layout, peer_of
 
 EC2_WRITES = [

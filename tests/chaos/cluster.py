@@ -12,27 +12,28 @@ from typing import Any
 
 from harness.catalogue import backend, image
 from harness.cloud import Cloud
+from harness.cluster import InstalledCluster
 from harness.metadata import Request, serving
 from harness.network import nft
 from harness.site import ROUTER, Machine, build_router
 
 from .layout import ADDRESSES, Layout
 
-CONFIG = "/etc/vipward/vipward.toml"
 WEBHOOK_PORT = 8080
 RELEASE = re.compile(r"(?<=release=)\d+")
 APPROVAL = re.compile(r"safe to stop the load balancer on (lb-.)")
 
 
-class Cluster:
+class Cluster(InstalledCluster[Machine]):
     def __init__(self, layout: Layout, layer: Path, seed: int) -> None:
         build_router()
         self.layout, self.program = layout, layer / image.PROGRAM
-        self.machines = {
-            name: Machine(Path("/run/machines"), name, ADDRESSES[name], image.stack(layer), in_vpc=layout.in_cloud)
+        machines = [
+            Machine(Path("/run/machines"), name, ADDRESSES[name], image.stack(layer), in_vpc=layout.in_cloud)
             for name in layout.nodes
-        }
-        self.cloud = Cloud(list(self.machines.values()), list(layout.vips.values()) if layout.in_cloud else [], seed)
+        ]
+        super().__init__(machines, ADDRESSES, layout.balancer)
+        self.cloud = Cloud(machines, list(layout.vips.values()) if layout.in_cloud else [], seed)
 
         self.timeline: list[tuple[float, str]] = []
         self.failover_reports: list[dict[str, Any]] = []

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from harness.catalogue.configurations import Configuration, import_keepalived, initialize
+from harness.catalogue.configurations import Configuration, import_keepalived
 from harness.catalogue.firewalls import FIREWALLS, Ports
 from harness.cloud import REGION
 from harness.commands import REPOSITORY
@@ -20,7 +20,7 @@ SPARE_PORT = ("tcp", 7401)
 
 def install(cluster: Cluster, alter: Callable[[str], str]) -> None:
     """`alter` can change the text of `vipward.toml` before the nodes get it."""
-    layout, machines, first = cluster.layout, cluster.machines.values(), cluster.machines["lb-a"]
+    layout, machines, first = cluster.layout, cluster.machines.values(), cluster.first
     with ThreadPoolExecutor() as pool:
         list(pool.map(partial(boot, layout), machines))
 
@@ -28,21 +28,19 @@ def install(cluster: Cluster, alter: Callable[[str], str]) -> None:
         first.write("root/configuration.log", configuration.output)
         path = f"{configuration.directory}/vipward.toml"
         first.write(path, alter(extend(layout, first.read(path))))
-        token = first.shell(f"vipward init --print-token --dir {configuration.directory}")
+        token = cluster.token(configuration, probation="2s")  # A short probation only saves time.
 
         # The site's own ports were open before vipward was installed.
         ports = configuration.ports | {("tcp", service.port) for service in layout.site.services} | {SPARE_PORT}
-        list(pool.map(partial(join, layout, token, ports), machines))
+        list(pool.map(partial(prepare, layout, ports), (cluster.machines[name] for name in BALANCERS)))
 
-    for machine in machines:
-        machine.shell("systemctl start vipward")
+    cluster.start(token)
 
 
 def boot(layout: Layout, machine: Machine) -> None:
     if machine.name in BALANCERS:
         layout.site.install(machine)
 
-    machine.chroot("systemctl", "enable", "vipward")
     machine.write("etc/vipward/webhook.url", f"http://{ROUTER}:{WEBHOOK_PORT}/")
     machine.chroot("sh", "-c", "chown vipward /etc/vipward/webhook.url && chmod 600 /etc/vipward/webhook.url")
 
@@ -53,7 +51,7 @@ def boot(layout: Layout, machine: Machine) -> None:
 
 
 def configure(cluster: Cluster) -> Configuration:
-    layout, first = cluster.layout, cluster.machines["lb-a"]
+    layout, first = cluster.layout, cluster.first
     vip, vip_option = KINDS[layout.kind]
     options = ["--arbiter s3=votes" if layout.arbiter else f"--witness {ADDRESSES['witness']}"]
 
@@ -61,24 +59,17 @@ def configure(cluster: Cluster) -> Configuration:
         options.append(f"--provider {'aws' if layout.in_cloud else 'announced'}")
         return import_keepalived(first, cluster.machines["lb-b"], layout.balancer, vip, options)
 
-    options.append(
-        f"--nodes {','.join(ADDRESSES[name] for name in BALANCERS)} --vip {vip_option} --balancer {layout.balancer}"
-    )
     if layout.in_cloud or layout.arbiter:
         options.append(f"--region {REGION} --endpoint-url {cluster.cloud.url}")
     if layout.seamless:
         options.append("--seamless")
     if layout.probe:
         options.append(f"--probe http://{vip}/" if layout.kind == "elastic-ip" else "--probe")
-    return initialize(first, options)
+    return cluster.run_init(vip_option, *options)
 
 
 def extend(layout: Layout, text: str) -> str:
-    """Adds what `init` has no option for. A short probation only saves time."""
-    if "[timing]" not in text:
-        text += "\n[timing]\n"
-    text = text.replace("[timing]\n", '[timing]\nprobation = "2s"\n')
-
+    """Adds what `init` has no option for."""
     if layout.second_group:
         bridge = [line for line in text.splitlines(keepends=True) if line.startswith(("seamless =", "ports ="))]
         text += f'\n[[groups]]\nname = "api"\npriority = {{ lb-a = 100, lb-b = 200 }}\naddresses = [{layout.address(layout.vips["api"])}]\n'
@@ -87,14 +78,11 @@ def extend(layout: Layout, text: str) -> str:
     return text + WEBHOOK if layout.webhooks else text
 
 
-def join(layout: Layout, token: str, ports: Ports, machine: Machine) -> None:
-    if machine.name in BALANCERS:
-        # A VIP that is added later may need the capabilities.
-        machine.write(
-            "etc/systemd/system/vipward.service.d/kernel-addresses.conf",
-            (REPOSITORY / "config/kernel-addresses.conf").read_text(),
-        )
-        if layout.firewall:
-            FIREWALLS[layout.firewall](machine, ports)
-
-    machine.shell("vipward init --join; systemctl daemon-reload", token)
+def prepare(layout: Layout, ports: Ports, machine: Machine) -> None:
+    # A VIP that is added later may need the capabilities.
+    machine.write(
+        "etc/systemd/system/vipward.service.d/kernel-addresses.conf",
+        (REPOSITORY / "config/kernel-addresses.conf").read_text(),
+    )
+    if layout.firewall:
+        FIREWALLS[layout.firewall](machine, ports)

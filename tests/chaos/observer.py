@@ -17,7 +17,8 @@ from harness.lasting_client import LastingClient, keep_alive, stream
 from harness.network import fetch
 from harness.site import CLIENT, INSPECTOR_IP
 
-from .cluster import CONFIG, Cluster
+from harness.cluster import CONFIG
+from .cluster import Cluster
 from .history import REQUEST_INTERVAL, STATUS_INTERVAL, History, Period, Report, Snapshot
 from .layout import ADDRESSES, BALANCERS
 from .neighbours import NeighbourWatch

@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from .cluster import CONFIG, Cluster
+from harness.cluster import CONFIG
+from .cluster import Cluster
 from .history import History, Period
 from .installation import install
 from .judge import Judge

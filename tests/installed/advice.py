@@ -17,7 +17,8 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 
-from cluster import BALANCERS, CONFIG, NODES, Cluster
+from cluster import NODES, Cluster
+from harness.cluster import BALANCERS, CONFIG
 from harness.commands import run
 from harness.containers import prepare_debian
 from harness.runner import judged, summarize

@@ -8,27 +8,26 @@ from typing import Any
 
 # The other tests in this directory import this module before the harness.
 sys.path.append(str(Path(__file__).resolve().parents[1]))
+from harness.cluster import BALANCERS, InstalledCluster  # noqa: E402
 from harness.commands import TARGET, run  # noqa: E402
 from harness.containers import Container  # noqa: E402
 from harness.network import add_namespace, delete_namespace, ip, plug  # noqa: E402
 from harness.waiting import wait  # noqa: E402
 
 NODES = {"lb-a": "10.0.1.10", "lb-b": "10.0.2.10", "witness": "10.0.3.10"}
-BALANCERS = ["lb-a", "lb-b"]
 VIP = "10.0.0.50"
-CONFIG = "/etc/vipward/vipward.toml"
 # The only edit of the generated file, which shortens the tests.
-TIMING = '/^heartbeat_interval = /a probation = "1s"'
+PROBATION = "1s"
 
 
-class Cluster:
+class Cluster(InstalledCluster[Container]):
     """Two load balancers and, unless `nodes` omits it, a witness. `name` tells clusters that run together apart."""
 
     def __init__(
         self, name: str, directory: str, balancer: str = "nginx", nodes: tuple[str, ...] = tuple(NODES)
     ) -> None:
-        self.balancer, self.space = balancer, f"vipward-{name}"
-        self.machines = {node: Container(directory, node) for node in nodes}
+        super().__init__((Container(directory, node) for node in nodes), NODES, balancer)
+        self.space = f"vipward-{name}"
 
     def install(self, *extra: str, with_vipward: bool = True) -> None:
         """Boots the machines with the package and the `extra` packages. Each load balancer's page is its name."""
@@ -50,16 +49,7 @@ class Cluster:
 
     def initialize(self, options: str = f"--witness {NODES['witness']}") -> str:
         """Runs `vipward init` on the first node, and returns the join token."""
-        nodes = ",".join(NODES[name] for name in BALANCERS)
-        self.shell("lb-a", f"vipward init --nodes {nodes} --vip announced={VIP} --balancer {self.balancer} {options}")
-        self.shell("lb-a", f"sed -i '{TIMING}' {CONFIG}")
-        return self.shell("lb-a", "vipward init --print-token")
-
-    def start(self, token: str) -> None:
-        """Joins the other nodes, and starts all daemons."""
-        for name in self.machines:
-            join = "" if name == "lb-a" else f"echo '{token}' | vipward init --join"
-            self.shell(name, f"{join}\nsystemctl enable --now vipward")
+        return self.token(self.run_init(f"announced={VIP}", options), probation=PROBATION)
 
     def shell(self, name: str, script: str, *, succeeds: bool = True) -> str:
         return self.machines[name].shell(f"cd /etc/{self.balancer} 2>/dev/null || true\n{script}", succeeds=succeeds)

@@ -17,7 +17,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from cluster import BALANCERS, CONFIG, NODES, Cluster
+from cluster import NODES, Cluster
+from harness.cluster import BALANCERS, CONFIG
 from habits import HARMLESS, REAL, Case
 from harness.commands import REPOSITORY
 from harness.containers import prepare_debian

@@ -20,7 +20,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from cluster import BALANCERS, NODES, TIMING, Cluster, find_package
+from cluster import NODES, PROBATION, Cluster, find_package
+from harness.cluster import BALANCERS, with_timing
 from harness.commands import REPOSITORY, run
 from harness.containers import prepare_debian
 from harness.network import fetch, inside, ip
@@ -96,7 +97,7 @@ class Deployment:
             f" --vip route={FIRST_VIP},rtb-0a --region eu-west-1 --endpoint-url http://{ROUTER}:{EC2_PORT}",
         )
         run("cp", "-r", cluster.machines["lb-a"].root / "srv/files", REPOSITORY / "config/roles", directory)
-        run("sed", "-i", TIMING, self.configuration)
+        self.configuration.write_text(with_timing(self.configuration.read_text(), probation=PROBATION))
 
         page = (REPOSITORY / "docs/ansible.md").read_text()
         self.playbook = self.operator.write("deploy.yml", re.findall(r"```yaml\n(.*?)```", page, re.S)[0])

@@ -19,7 +19,8 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BALANCERS, CONFIG, NODES, VIP, Cluster, find_package
+from cluster import NODES, VIP, Cluster, find_package
+from harness.cluster import BALANCERS, CONFIG
 from harness.commands import REPOSITORY, run
 from harness.containers import prepare_debian
 from harness.network import inside

@@ -7,10 +7,11 @@ import time
 from collections.abc import Callable, Iterator
 
 from harness.client import request
+from harness.cluster import CONFIG
 from harness.commands import REPOSITORY
 from harness.waiting import eventually, require, wait
 
-from .cluster import CONFIG, MAX_CONNECTIONS, Cluster
+from .cluster import MAX_CONNECTIONS, Cluster
 
 RESTORED = "every file is as it was"
 RECORDS = "/var/lib/vipward-sync"
@@ -202,7 +203,7 @@ def the_standby_is_ready_after_a_sync_and_its_probation(cluster: Cluster) -> Non
 
 
 def a_witness_gets_only_the_settings(cluster: Cluster) -> None:
-    witness = cluster.machines[2]
+    witness = cluster.machines["witness"]
     witness.shell("vipward sync --yes")
 
     require("moves_per_hour = 77" in witness.read(CONFIG), "vipward.toml was not copied")
@@ -320,7 +321,7 @@ def terraforms_script_installs_the_same_drop_in_except_on_a_witness(cluster: Clu
     configure = (
         "cd /root; python3 -c 'from configure import *; print(set_pull_access(pulled_patterns(sys.stdin.read())))'"
     )
-    settings, witness = cluster.master.read(CONFIG), cluster.machines[2]
+    settings, witness = cluster.master.read(CONFIG), cluster.machines["witness"]
     for machine in (cluster.standby, witness):
         machine.write("/root/configure.py", script)
 

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -10,10 +9,10 @@ from typing import Any
 from harness.catalogue import image
 from harness.client import Client
 from harness.cloud import Cloud
+from harness.cluster import InstalledCluster
 from harness.site import CLIENT, Machine, build_router
 from harness.waiting import require, wait
 
-CONFIG = "/etc/vipward/vipward.toml"
 VIP = "10.0.1.60"
 ADDRESSES = {"lb-a": "10.0.1.10", "lb-b": "10.0.1.11", "witness": "10.0.1.12"}
 SITE_FILES = {"nginx": "/etc/nginx/sites-available/default", "haproxy": "/etc/haproxy/haproxy.cfg"}
@@ -34,25 +33,26 @@ frontend web
 """
 
 
-class Cluster:
+class Cluster(InstalledCluster[Machine]):
     def __init__(self, balancer: str, layer: Path, *, verbose: bool) -> None:
         build_router()
-        self.balancer, self.site, self.verbose = balancer, SITE_FILES[balancer], verbose
+        self.site, self.verbose = SITE_FILES[balancer], verbose
         self._program = layer / image.PROGRAM
 
         names = list(ADDRESSES)[: 3 if balancer == "nginx" else 2]
-        self.machines = [
+        machines = [
             Machine(Path("/run/machines"), name, ADDRESSES[name], image.stack(layer), in_vpc=False) for name in names
         ]
-        self.master, self.standby = self.machines[:2]
+        super().__init__(machines, ADDRESSES, balancer)
+        self.master, self.standby = machines[:2]
 
     @contextlib.contextmanager
     def running(self) -> Iterator["Cluster"]:
-        cloud = Cloud(self.machines, [], 0)
+        cloud = Cloud(list(self.machines.values()), [], 0)
         with cloud.running(self._program):
             for machine in (self.master, self.standby):
                 self._install_site(machine)
-            for machine in self.machines:
+            for machine in self.machines.values():
                 machine.power_on()
                 machine.wait_booted()
             self._initialize(cloud.url)
@@ -76,19 +76,10 @@ class Cluster:
     def _initialize(self, cloud_url: str) -> None:
         arbiter = f"--arbiter s3=votes --region eu-west-1 --endpoint-url {cloud_url}"
         tiebreaker = f"--witness {ADDRESSES['witness']}" if self.balancer == "nginx" else arbiter
-        self.master.shell(
-            f"vipward init --nodes {self.master.address},{self.standby.address} --vip announced={VIP} --balancer {self.balancer} {tiebreaker}"
-        )
+        configuration = self.run_init(f"announced={VIP}", tiebreaker)
 
         # A short probation saves time, and a long lease tolerates a busy test machine.
-        text = re.sub(r"(?m)^misses .*\n", "", self.master.read(CONFIG))
-        text = text if "[timing]" in text else f"{text}\n[timing]\n"
-        self.master.write(CONFIG, text.replace("[timing]\n", '[timing]\nprobation = "3s"\nmisses = 10\n'))
-
-        token = self.master.shell("vipward init --print-token")
-        for machine in self.machines:
-            machine.shell("vipward init --join && systemctl enable --now vipward", token)
-
+        self.start(self.token(configuration, probation="3s", misses=10))
         self.standby.shell("vipward wait --timeout 60s")
         if self.status()["groups"][0]["role"] == "master":
             self.master, self.standby = self.standby, self.master

@@ -3,6 +3,7 @@
 import re
 from dataclasses import dataclass
 
+from ..containers import Container
 from ..site import Machine
 from ..waiting import require
 from .firewalls import Ports
@@ -43,7 +44,7 @@ class Configuration:
     output: str
 
 
-def initialize(machine: Machine, options: list[str]) -> Configuration:
+def initialize(machine: Container, options: list[str]) -> Configuration:
     output = machine.shell(f"vipward init {' '.join(options)}")
 
     rules = re.findall(r"(TCP|UDP) ((?:\d+(?:, | and | ))+)(?:between|from clients|from all nodes)", output)
