@@ -121,7 +121,7 @@ def main():
         print(f"   FAILED: the lab comes up: {failure}\n0 passed, 1 failed, 0 skipped")
         return 1
     print(f"   the lab is up ({time.monotonic() - began:.1f} s)")
-    stalls = StallMonitor()
+    stalls = StallMonitor(is_precise=not arguments.worker)
     verdicts = [action(world, stalls, subject, root / name) for name, action, subject in jobs if claim(root / name)]
     stalls.close()
     world.end()

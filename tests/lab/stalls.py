@@ -12,7 +12,10 @@ import time
 from records import now
 from retries import Interval
 
+# A stall can be measured too short by one sleep. That matters only with the short leases of a lab that runs alone.
 SLEEP_SECONDS = 0.01
+PRECISE_SLEEP_SECONDS = 0.002
+MIN_REPORTED_SECONDS = 0.01
 # Above the priority of the daemons' heartbeat threads.
 PRIORITY = 50
 
@@ -20,8 +23,8 @@ PRIORITY = 50
 class StallMonitor:
     """Reports the stalls between two calls of `take`."""
 
-    def __init__(self) -> None:
-        command = [sys.executable, __file__]
+    def __init__(self, *, is_precise: bool) -> None:
+        command = [sys.executable, __file__, str(PRECISE_SLEEP_SECONDS if is_precise else SLEEP_SECONDS)]
         cpus = os.sched_getaffinity(0)
         self.processes = [subprocess.Popen([*command, str(cpu)], stdout=subprocess.PIPE) for cpu in cpus]
         self.pipes = [process.stdout.fileno() for process in self.processes if process.stdout]
@@ -45,7 +48,7 @@ def drain(pipe: int) -> bytes:
         return b""
 
 
-def report_stalls(cpu: int) -> None:
+def report_stalls(sleep_seconds: float, cpu: int) -> None:
     os.sched_setaffinity(0, {cpu})
     try:
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(PRIORITY))
@@ -53,12 +56,12 @@ def report_stalls(cpu: int) -> None:
         return  # Without real-time priority, ordinary load would look like a stall.
     previous = now()
     while True:
-        time.sleep(SLEEP_SECONDS)
-        due, previous = previous + SLEEP_SECONDS, now()
-        if previous - due > SLEEP_SECONDS:
+        time.sleep(sleep_seconds)
+        due, previous = previous + sleep_seconds, now()
+        if previous - due > MIN_REPORTED_SECONDS:
             print(f"{due:.4f} {previous:.4f}", flush=True)
             previous = now()  # Waiting for a full pipe is not a stall.
 
 
 if __name__ == "__main__":
-    report_stalls(int(sys.argv[1]))
+    report_stalls(float(sys.argv[1]), int(sys.argv[2]))
