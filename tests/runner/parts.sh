@@ -261,7 +261,9 @@ part_binary() {
 # The demo's lease is 300 ms, so nothing else runs beside these tests.
 part_binary-alone() { count cargo_test --test binary demo; }
 
-part_fuzz() { count tests/fuzz; }
+part_fuzz() { count tests/fuzz 4000; }
+
+part_fuzz-all() { count tests/fuzz; }
 
 part_histories() {
     count python3 -B -m unittest discover -s tests/lab
@@ -304,6 +306,13 @@ part_package-build() {
 part_package() {
     prepared package/test || return 0
     count package/test
+}
+
+part_package-all() {
+    prepared package/test && prepared tests/terraform/run || return 0
+    build_program
+    among terraform "${parts[@]}" || count tests/terraform/run # Renders the user data.
+    count package/test --all
 }
 
 part_first-hour() {
