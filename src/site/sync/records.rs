@@ -123,3 +123,19 @@ impl Drop for RecoveryGuard {
         let _ = self.0.wait();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use vipward_test_support::compat_fixtures::{assert_preserved, compat_path};
+
+    use super::*;
+
+    #[test]
+    fn the_unfinished_sync_of_an_earlier_release_is_read_completely() {
+        let records = Records { directory: compat_path("797e796") };
+        assert!(records.is_unfinished().unwrap());
+
+        let reloads = records.load().unwrap();
+        assert_preserved(&records.file(), &serde_json::to_value(reloads).unwrap());
+    }
+}

@@ -42,8 +42,10 @@ mod tests {
 
     #[test]
     fn the_history_of_an_earlier_release_is_read_completely() {
-        for node in ["lb-a", "lb-b"] {
-            let path = compat_path("41a9ede/state").join(node).join(HISTORY_FILE);
+        for directory in
+            ["41a9ede/state/lb-a", "41a9ede/state/lb-b", "797e796/state/lb-a", "797e796/state/lb-b"]
+        {
+            let path = compat_path(directory).join(HISTORY_FILE);
             let history: Option<LoadHistory> = json_file::load(&path, "the test fails");
             assert_preserved(&path, &serde_json::to_value(history).unwrap());
         }
