@@ -15,6 +15,9 @@
       ansible.builtin.systemd: {name: vipward}
       register: vipward_unit
 
+    - name: Validate the cluster key
+      ansible.builtin.import_tasks: key.yml
+
     - name: Install the software on new nodes
       ansible.builtin.include_tasks: software.yml
       when: not vipward_was_installed

@@ -6,6 +6,13 @@
 - name: Install the package, unless --check has skipped the copy
   when: not (ansible_check_mode and vipward_package_copy is changed)
   block:
+    - name: Require a deb of vipward
+      ansible.builtin.command: dpkg-deb --field /var/cache/{{ vipward_package | basename | quote }} Package
+      when: vipward_package.endswith('.deb')
+      register: vipward_deb_name
+      failed_when: vipward_deb_name.stdout != 'vipward'
+      check_mode: false
+      changed_when: false
     - name: Install the deb
       ansible.builtin.apt: {deb: "/var/cache/{{ vipward_package | basename }}"}
       when: vipward_package.endswith('.deb')
