@@ -182,6 +182,14 @@ def invalid_file(deployment: Deployment) -> None:
     require(deployment.operator.snapshot() == before, "a node changed")
 
 
+def foreign_key(deployment: Deployment) -> None:
+    before = deployment.operator.snapshot()
+    key = deployment.operator.write("other.key", deployment.cluster.shell("lb-a", "vipward keygen"))
+    output = deployment.play("-e", f"vipward_key_file={key}", succeeds=False)
+    require("does not match the key" in output, f"the error does not name the cause:\n{output}")
+    require(deployment.operator.snapshot() == before, "a node changed")
+
+
 def upgrade(deployment: Deployment) -> None:
     cluster = deployment.cluster
     (master, standby), boots = cluster.settle(), deployment.boots()
@@ -215,6 +223,7 @@ TESTS: dict[str, Callable[[Deployment], None]] = {
     "a second run changes nothing": second_run,
     "a VIP and a key are added by reload, but not with --check": added_vip,
     "an invalid file changes no node, even with a newer package": invalid_file,
+    "a different cluster's key changes no node": foreign_key,
     "a package and a drop-in are upgraded without a page": upgrade,
     "a file that breaks the standby is restored, and reaches no other node": failing_node,
 }

@@ -10,6 +10,8 @@ use serde::Serialize;
 use vipward_admin::api::{CheckDocument, GroupDocument, StatusDocument, SuccessorDocument};
 use vipward_core::{CheckState, Clearance, Level, Standing};
 
+use super::STABLE_PERIOD;
+
 /// A requirement for continuing with the next node. The names are a stable interface.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -61,7 +63,7 @@ pub(super) fn unmet(status: &StatusDocument, waited: Duration, allow_errors: boo
     let mut reasons = vec![
         (Condition::Reload, alarm(status, "reload-refused")),
         (Condition::VotingDelay, voting_delay),
-        (Condition::Quorum, missing_votes(status)),
+        (Condition::Quorum, missing_votes(status, waited)),
         (Condition::Eligible, not_ready(status)),
         (Condition::Drill, drill),
         (Condition::Traffic, alarm_on_any_node(status, "claim-failing")),
@@ -98,8 +100,12 @@ pub(super) fn alarm(status: &StatusDocument, name: &str) -> Option<String> {
 }
 
 /// Checks the peers before the alarms, which are delayed after a start.
-fn missing_votes(status: &StatusDocument) -> Option<String> {
-    let unreachable = status.peers.iter().filter(|peer| !peer.links.iter().any(|link| link.up));
+fn missing_votes(status: &StatusDocument, waited: Duration) -> Option<String> {
+    // After a change that cuts a node off, such as a wrong key, its links are still up for a whole heartbeat timeout.
+    let is_fresh = |age| Duration::from_millis(age) < waited.max(STABLE_PERIOD);
+    let unreachable = status.peers.iter().filter(|peer| {
+        !peer.links.iter().any(|link| link.up && link.last_heard_ms.is_some_and(is_fresh))
+    });
     let unreachable: Vec<&str> = unreachable.map(|peer| peer.name.as_str()).collect();
     if !unreachable.is_empty() {
         return Some(format!("{} cannot reach {}", status.node, unreachable.join(", ")));
@@ -210,8 +216,8 @@ mod tests {
     }
 
     fn unmet_allowing(errors: bool, changes: &[(&str, Value)]) -> Vec<Condition> {
-        let peer =
-            |name: &str| json!({"name": name, "role": "-", "alarms": [], "links": [{"up": true}]});
+        let link = json!({"up": true, "last_heard_ms": 900});
+        let peer = |name: &str| json!({"name": name, "role": "-", "alarms": [], "links": [link]});
         let mut status = json!({
             "node": "lb-b", "standing": "ready", "muted_ms": 0, "alarms": [], "drill": null,
             "preflight": {"checked_ms_ago": 1}, "reference": {"consistent": true},
@@ -241,6 +247,7 @@ mod tests {
             ("/alarms", alarms("reload-refused"), Condition::Reload),
             ("/muted_ms", json!(1), Condition::VotingDelay),
             ("/peers/1/links/0/up", json!(false), Condition::Quorum),
+            ("/peers/1/links/0/last_heard_ms", json!(1_100), Condition::Quorum),
             ("/groups/0/quorum", json!(false), Condition::Quorum),
             ("/alarms", alarms("redundancy-lost"), Condition::Quorum),
             ("/alarms", alarms("voters-changing"), Condition::Quorum),

@@ -17,7 +17,6 @@
         that: vipward_new_keys | length > 0
         fail_msg: "{{ vipward_key_file }} contains no cluster key: use the file that `vipward init` or `vipward keygen` wrote"
         quiet: true
-    # After a reload, `vipward wait` can succeed before the node detects that its peers reject it.
     - name: Require a key that the running nodes accept
       ansible.builtin.assert:
         that: not vipward_old_keys or (vipward_new_keys[0] in vipward_old_keys and vipward_old_keys[0] in vipward_new_keys)
