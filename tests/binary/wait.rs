@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::fixture::{Cluster, NAMES, WITNESS, vipward};
+use crate::fixture::{Cluster, NAMES, Plan, WITNESS, vipward};
 
 /// The standby first and the master last.
 const ROLLING_ORDER: [usize; 3] = [1, WITNESS, 0];
@@ -55,6 +55,21 @@ fn it_accepts_a_half_finished_change_but_not_a_refused_file() {
     cluster.ask(1, &["reload"]).exits(1);
     assert_times_out(&cluster, 1, "reload");
     cluster.assert_undisturbed();
+}
+
+#[test]
+fn a_wrong_key_is_noticed_before_the_heartbeat_timeout() {
+    let mut plan = Plan::new();
+    plan.config = plan.config.replace("\"100ms\"", "\"400ms\"");
+    let mut cluster = plan.start();
+    cluster.wait_leads(0);
+    wait(&cluster, 1);
+
+    std::fs::write(cluster.plan.path("cluster.key"), vipward(["keygen"]).exits(0).stdout).unwrap();
+    cluster.ask(1, &["reload"]).exits(0);
+
+    let ran = cluster.ask(1, &["wait", "--timeout", "2s"]).exits(1);
+    assert!(ran.stderr.contains("lb-b cannot reach lb-a, witness"), "{ran:?}");
 }
 
 #[test]
