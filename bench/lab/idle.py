@@ -1,7 +1,8 @@
 """Measures the CPU time and memory of idle daemons with the settings of `init --seamless --probe`.
 
-vipward runs without and with many established connections. keepalived runs on the same hosts, with the same heartbeat
-interval and one `curl` check per second. The CPU time includes child processes. The exit code is 1 if a target is missed.
+vipward runs without and with many established connections. keepalived runs on the same hosts at the same time, with the
+same heartbeat interval and one `curl` check per second. The CPU time includes child processes.
+The exit code is 1 if a target is missed.
 """
 
 import argparse
@@ -22,7 +23,7 @@ import clusters  # noqa: E402
 import keepalived  # noqa: E402
 from configuration import Settings  # type: ignore[attr-defined]  # noqa: E402
 from helper import Helper  # noqa: E402
-from host import Host  # noqa: E402
+from host import Host, Service  # noqa: E402
 from lab import Lab  # type: ignore[attr-defined]  # noqa: E402
 from records import now  # noqa: E402
 from scenarios import seamless  # noqa: E402
@@ -42,6 +43,7 @@ class Usage(NamedTuple):
     role: str
     connections: int
     core_percent: float
+    keepalived_percent: float
     resident_mib: float
 
 
@@ -56,43 +58,33 @@ def cpu_seconds(pid: int) -> float:
     return seconds
 
 
-def observe(master: Host, standby: Host, seconds: int) -> list[Usage]:
+def observe(master: Host, standby: Host, keepalived_on: dict[Host, Service], seconds: int) -> Iterator[Usage]:
     """Memory is the highest of one sample per second."""
     time.sleep(SETTLE_SECONDS)
-    hosts = {"master": master, "standby": standby}
-    started, before = now(), {role: cpu_seconds(host.daemon.process.pid) for role, host in hosts.items()}
+    daemons = [master.daemon, standby.daemon, *keepalived_on.values()]
+    started, before = now(), {daemon: cpu_seconds(daemon.process.pid) for daemon in daemons}
 
-    resident = dict.fromkeys(hosts, 0.0)
+    resident = {master: 0.0, standby: 0.0}
     for _ in range(seconds):
         time.sleep(1)
-        resident = {role: max(resident[role], host.rss_mib()) for role, host in hosts.items()}
+        resident = {host: max(peak, host.rss_mib()) for host, peak in resident.items()}
 
-    used = {role: cpu_seconds(host.daemon.process.pid) - before[role] for role, host in hosts.items()}
     elapsed = now() - started
-    return [Usage(role, established(host), 100 * used[role] / elapsed, resident[role]) for role, host in hosts.items()]
+    shares = {daemon: 100 * (cpu_seconds(daemon.process.pid) - before[daemon]) / elapsed for daemon in daemons}
+
+    verdict = master.status()["verdict"]
+    demand(verdict["level"] == "ok", f"the cluster is not healthy: {verdict}")
+    demand(master.group()["role"] == "master" and seamless.is_ready(master), "the master has changed")
+
+    for role, host in (("master", master), ("standby", standby)):
+        yield Usage(role, established(host), shares[host.daemon], shares[keepalived_on[host]], resident[host])
 
 
 def established(host: Host) -> int:
     return int(host.shell(f"ss -Htn state established sport = :80 dst {ZONES[1]} | wc -l"))
 
 
-def observe_vipward(master: Host, standby: Host, seconds: int) -> list[Usage]:
-    usages = observe(master, standby, seconds)
-
-    verdict = master.status()["verdict"]
-    demand(verdict["level"] == "ok", f"the cluster is not healthy: {verdict}")
-    demand(master.group()["role"] == "master" and seamless.is_ready(master), "the master has changed")
-    return usages
-
-
-def measure_keepalived(lab: Lab, seconds: int) -> list[Usage]:
-    keepalived.start(lab, clusters.HEARTBEAT_MS / 1000)
-    lab.users.stop()
-    master, standby = sorted(lab.balancers, key=lambda host: host.name != lab.cloud.holder())
-    return observe(master, standby, seconds)
-
-
-def measure_vipward(lab: Lab, seconds: int) -> Iterator[Usage]:
+def measure(lab: Lab, seconds: int) -> Iterator[Usage]:
     for host in lab.balancers:
         clusters.set_workers(host, PROCESSES)
         limits = f"worker_rlimit_nofile {OPEN_FILES};\nevents {{ worker_connections {OPEN_FILES}; }}"
@@ -101,7 +93,13 @@ def measure_vipward(lab: Lab, seconds: int) -> Iterator[Usage]:
 
     master, standby = seamless.start(lab)
     lab.users.stop()
-    yield from observe_vipward(master, standby, seconds)
+
+    # These daemons end with the lab's process namespace.
+    keepalived_on = {
+        host: keepalived.start_beside(host, peer, priority, clusters.HEARTBEAT_MS / 1000)
+        for host, peer, priority in ((master, standby, 200), (standby, master, 100))
+    }
+    yield from observe(master, standby, keepalived_on, seconds)
 
     ports = list(range(FIRST_PORT, FIRST_PORT + CONNECTIONS))
     for index in range(PROCESSES):
@@ -109,22 +107,19 @@ def measure_vipward(lab: Lab, seconds: int) -> Iterator[Usage]:
         lab.world.helpers.append(client)
         client.ask("connect", address=PUBLIC[0], source=ZONES[1], ports=ports[index::PROCESSES])
 
-    yield from observe_vipward(master, standby, seconds)
+    yield from observe(master, standby, keepalived_on, seconds)
     demand(established(master) == CONNECTIONS, f"the master does not have all {CONNECTIONS:,} connections")
 
 
-def report(usages: list[Usage], keepalived_usages: list[Usage]) -> bool:
-    """Returns whether all results meet the targets. Connections cost keepalived nothing, so it is measured without any."""
+def report(usages: list[Usage]) -> bool:
+    """Returns whether all results meet the targets."""
     print("| Node | Established connections | Share of one core | keepalived's share | Ratio | Resident memory |")
     print("| --- | ---: | ---: | ---: | ---: | ---: |")
-    baselines = {usage.role: usage.core_percent for usage in keepalived_usages}
 
     is_met = True
-    for role, connections, share, resident in usages:
-        ratio = share / baselines[role]
-        print(
-            f"| {role} | {connections:,} | {share:.2f} % | {baselines[role]:.2f} % | {ratio:.2f} | {resident:.1f} MiB |"
-        )
+    for role, connections, share, baseline, resident in usages:
+        ratio = share / baseline
+        print(f"| {role} | {connections:,} | {share:.2f} % | {baseline:.2f} % | {ratio:.2f} | {resident:.1f} MiB |")
         is_met &= ratio <= 1 and resident <= MAX_RESIDENT_MIB
 
     if not is_met:
@@ -153,14 +148,12 @@ def main() -> int:
         world = World(Path(directory))
         settings = clusters.probed_settings()
         try:
-            with lab_with(world, Settings(groups=settings.groups), Path(directory, "keepalived")) as lab:
-                keepalived_usages = measure_keepalived(lab, seconds)
             with lab_with(world, settings, Path(directory, "vipward")) as lab:
-                usages = list(measure_vipward(lab, seconds))
+                usages = list(measure(lab, seconds))
         finally:
             world.end()
 
-    return 0 if report(usages, keepalived_usages) else 1
+    return 0 if report(usages) else 1
 
 
 if __name__ == "__main__":

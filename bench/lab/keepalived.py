@@ -111,12 +111,31 @@ def install(lab: Lab, interval_seconds: float, *, checks_site: bool = False) -> 
                 own=link_address(host.name, 0), peer=link_address(peer.name, 0),
             )  # fmt: skip
 
-        configuration = host.directory / "keepalived.conf"
-        configuration.write_text(text, encoding="ascii")
-        files = ["-p", host.directory / "keepalived.pid", "-r", host.directory / "vrrp.pid"]
-        host.daemon = Service(host, "keepalived", ["keepalived", "-n", "-l", "-P", "-f", configuration, *files])
-        host.daemon.environment = {"PATH": CLEAN["PATH"] + os.pathsep + "/usr/sbin"}
+        host.daemon = service(host, text)
         host.isolate_processes()  # A hook that is still retrying must not outlive the run.
+
+
+def service(host: Host, text: str) -> Service:
+    configuration = host.directory / "keepalived.conf"
+    configuration.write_text(text, encoding="ascii")
+    files = ["-p", host.directory / "keepalived.pid", "-r", host.directory / "vrrp.pid"]
+    daemon = Service(host, "keepalived", ["keepalived", "-n", "-l", "-P", "-f", configuration, *files])
+    daemon.environment = {"PATH": CLEAN["PATH"] + os.pathsep + "/usr/sbin"}
+    return daemon
+
+
+def start_beside(host: Host, peer: Host, priority: int, interval_seconds: float) -> Service:
+    """Starts keepalived beside the host's daemon, with a hook that moves nothing."""
+    text = CONFIGURATION.format(name=host.name, exited=host.directory / EXITED, curl=shutil.which("curl"))
+    text += INSTANCE.format(
+        group="idle", number=251, priority=priority, interval=interval_seconds, hook=shutil.which("true"),
+        nopreempt="", site="", own=link_address(host.name, 0), peer=link_address(peer.name, 0),
+    )  # fmt: skip
+
+    daemon = service(host, text)
+    daemon.start()
+    wait_until("keepalived's check passes", lambda: "VRRP_Script(http) succeeded" in log_of(host))
+    return daemon
 
 
 def start(lab: Lab, interval_seconds: float, *, checks_site: bool = False) -> None:
