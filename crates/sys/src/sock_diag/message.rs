@@ -10,16 +10,14 @@ use netlink_packet_core::{
 
 use super::{Connection, Listener, TcpState};
 
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const TCPDIAG_GETSOCK: u16 = 18;
 const SOCK_DESTROY: u16 = 21;
 const AF_INET: u8 = 2;
-const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 /// The attribute that contains `tcp_info`.
 const INET_DIAG_INFO: u16 = 2;
 
 const HEADER_BYTES: usize = 16;
-const REQUEST_BYTES: u32 = 72;
 
 // Offsets in `inet_diag_msg`.
 const STATE: usize = 1;
@@ -68,33 +66,34 @@ pub(super) enum Detail {
     TcpInfo = 1 << (INET_DIAG_INFO - 1),
 }
 
-/// The requests for the IPv4 and the IPv6 sockets in these states.
-pub(super) fn list_requests(states: &[TcpState], detail: Detail) -> [Vec<u8>; 2] {
-    let states = states.iter().fold(0, |mask, state| mask | 1 << state.to_u8());
-    [AF_INET, AF_INET6].map(|family| {
-        request(
-            SOCK_DIAG_BY_FAMILY,
-            NLM_F_DUMP,
-            states,
-            detail,
-            &SocketId { family, ..SocketId::NONE },
-        )
-    })
+/// The request for the sockets in these states. This older format, `inet_diag_req`, covers IPv4 and IPv6 in one pass
+/// through the kernel's hash table. Its successor needs a pass for each.
+pub(super) fn list_request(states: &[TcpState], detail: Detail) -> Vec<u8> {
+    let states: u32 = states.iter().fold(0, |mask, state| mask | 1 << state.to_u8());
+
+    let mut payload = vec![AF_INET, 0, 0, detail as u8];
+    payload.extend(SocketId::NONE.bytes);
+    payload.extend(states.to_ne_bytes());
+    payload.extend(0_u32.to_ne_bytes()); // `idiag_dbs`, which the kernel ignores
+    request(TCPDIAG_GETSOCK, NLM_F_DUMP, &payload)
 }
 
+/// The format is `inet_diag_req_v2`.
 pub(super) fn destroy_request(id: &SocketId) -> Vec<u8> {
-    request(SOCK_DESTROY, NLM_F_ACK, 0, Detail::Queues, id)
+    let mut payload = vec![id.family, IPPROTO_TCP, 0, 0];
+    payload.extend(0_u32.to_ne_bytes()); // The states matter only in a listing.
+    payload.extend(id.bytes);
+    request(SOCK_DESTROY, NLM_F_ACK, &payload)
 }
 
-fn request(kind: u16, flags: u16, states: u32, detail: Detail, id: &SocketId) -> Vec<u8> {
-    let mut message = Vec::from(REQUEST_BYTES.to_ne_bytes());
+fn request(kind: u16, flags: u16, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(HEADER_BYTES + payload.len()).unwrap_or(u32::MAX);
+
+    let mut message = Vec::from(length.to_ne_bytes());
     message.extend(kind.to_ne_bytes());
     message.extend((NLM_F_REQUEST | flags).to_ne_bytes());
     message.resize(HEADER_BYTES, 0);
-
-    message.extend([id.family, IPPROTO_TCP, detail as u8, 0]);
-    message.extend(states.to_ne_bytes());
-    message.extend(id.bytes);
+    message.extend(payload);
     message
 }
 

@@ -95,24 +95,21 @@ impl SockDiag {
     /// All listening sockets.
     pub fn listeners(&mut self) -> io::Result<Vec<Listener>> {
         let mut found = Vec::new();
-        for request in message::list_requests(&[TcpState::Listen], Detail::Queues) {
-            self.exchange(&request, |socket| found.extend(message::listener(socket)))?;
-        }
+        let request = message::list_request(&[TcpState::Listen], Detail::Queues);
+        self.exchange(&request, |socket| found.extend(message::listener(socket)))?;
         Ok(found)
     }
 
     /// The cookies of the connections in accept queues, by local port. Those that have been reset are not listed.
     pub fn unaccepted(&mut self) -> io::Result<BTreeMap<u16, BTreeSet<u64>>> {
         let mut found: BTreeMap<u16, BTreeSet<u64>> = BTreeMap::new();
-        for request in
-            message::list_requests(&[TcpState::Established, TcpState::CloseWait], Detail::Queues)
-        {
-            self.exchange(&request, |socket| {
-                if let Some((port, cookie)) = message::ownerless(socket) {
-                    found.entry(port).or_default().insert(cookie);
-                }
-            })?;
-        }
+        let request =
+            message::list_request(&[TcpState::Established, TcpState::CloseWait], Detail::Queues);
+        self.exchange(&request, |socket| {
+            if let Some((port, cookie)) = message::ownerless(socket) {
+                found.entry(port).or_default().insert(cookie);
+            }
+        })?;
         Ok(found)
     }
 
@@ -138,11 +135,10 @@ impl SockDiag {
         is_wanted: impl Fn(&Connection) -> bool,
     ) -> io::Result<Vec<Connection>> {
         let mut found = Vec::new();
-        for request in message::list_requests(states, Detail::TcpInfo) {
-            self.exchange(&request, |socket| {
-                found.extend(message::connection(socket).filter(&is_wanted));
-            })?;
-        }
+        let request = message::list_request(states, Detail::TcpInfo);
+        self.exchange(&request, |socket| {
+            found.extend(message::connection(socket).filter(&is_wanted));
+        })?;
         Ok(found)
     }
 
@@ -163,11 +159,10 @@ impl SockDiag {
     /// `CAP_NET_ADMIN` and Linux 6.0.
     pub fn destroy_closed(&mut self, is_wanted: impl Fn(SocketAddr) -> bool) -> io::Result<()> {
         let mut found = Vec::new();
-        for request in message::list_requests(&[TcpState::TimeWait], Detail::Queues) {
-            self.exchange(&request, |socket| {
-                found.extend(message::identity(socket).filter(|(local, _)| is_wanted(*local)));
-            })?;
-        }
+        let request = message::list_request(&[TcpState::TimeWait], Detail::Queues);
+        self.exchange(&request, |socket| {
+            found.extend(message::identity(socket).filter(|(local, _)| is_wanted(*local)));
+        })?;
 
         found.iter().try_for_each(|(_, id)| self.destroy_one(id).map(drop))
     }
