@@ -32,8 +32,9 @@ use super::queues::{self, OutputSenders};
 use super::subsystems::Subsystems;
 use super::{inbox, reload, startup_checks, translate};
 
-/// How long an idle blocking thread is kept. Longer than the interval between host metric samples.
-const THREAD_KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(25);
+/// How long an idle blocking thread is kept: just long enough for the tasks that run every second. The pool uses its
+/// threads in turn, so with a longer time, it would never shrink after a burst.
+const THREAD_KEEP_ALIVE_PERIOD: Duration = Duration::from_millis(1100);
 /// How long each stage of the shutdown waits for pending writes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Counted from the stop request. It leaves time for the final flush within the unit's `TimeoutStopSec=30s`.
