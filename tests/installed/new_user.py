@@ -17,9 +17,10 @@ import sys
 import time
 from pathlib import Path
 
-from cluster import BALANCERS, NODES, find_package
+from cluster import NODES, find_package
 from harness.client import HUNG, REFUSED, UNREACHABLE, Client
 from harness.cloud import ELASTIC_IP, Cloud
+from harness.cluster import BALANCERS
 from harness.commands import REPOSITORY, run
 from harness.containers import DEBIAN_ROOT, ENVIRONMENT, prepare_debian
 from harness.runner import counts, isolated, judged, summarize
