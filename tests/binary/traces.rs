@@ -118,9 +118,9 @@ fn a_failover_is_one_trace_over_all_nodes() {
     assert_eq!(call.about("operation"), Some("AssociateAddress"));
     assert!(call.about("request_id").is_some_and(|id| !id.is_empty()), "{call:?}");
 
-    // Reads are frequent, but have no spans because none of them failed.
+    // Reads are frequent, so only failed ones have spans. Some fail if the cloud client is slow to start.
     let read = |it: &&Received| it.about("operation").is_some_and(|it| it.starts_with("Describe"));
-    assert_eq!(all.iter().filter(read).count(), 0, "{all:#?}");
+    assert!(all.iter().filter(read).all(|span| span.about("outcome") == Some("error")), "{all:#?}");
 }
 
 #[test]
