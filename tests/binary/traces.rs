@@ -118,7 +118,8 @@ fn a_failover_is_one_trace_over_all_nodes() {
     assert_eq!(call.about("operation"), Some("AssociateAddress"));
     assert!(call.about("request_id").is_some_and(|id| !id.is_empty()), "{call:?}");
 
-    // Reads are frequent, so only failed ones have spans. Some fail if the cloud client is slow to start.
+    // Reads are frequent, so only failed ones have spans.
+    // EXEMPTION: reads may fail, as they can while a node starts on an overloaded machine.
     let read = |it: &&Received| it.about("operation").is_some_and(|it| it.starts_with("Describe"));
     assert!(all.iter().filter(read).all(|span| span.about("outcome") == Some("error")), "{all:#?}");
 }
