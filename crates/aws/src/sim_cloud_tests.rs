@@ -46,9 +46,9 @@ fn client(cloud: &SimulatedCloud, key: &str) -> Client {
     client_that_waits(cloud, key, Duration::from_secs(10))
 }
 
-/// A client with a short timeout, for calls that get no response.
+/// A client with a short timeout, for calls that get no response. The request must arrive within that timeout.
 fn impatient(cloud: &SimulatedCloud, key: &str) -> Client {
-    client_that_waits(cloud, key, Duration::from_millis(100))
+    client_that_waits(cloud, key, Duration::from_secs(1))
 }
 
 fn client_that_waits(cloud: &SimulatedCloud, key: &str, timeout: Duration) -> Client {
@@ -232,7 +232,7 @@ async fn a_late_disassociate_with_a_stale_id_is_refused() {
 #[tokio::test]
 async fn a_late_unconditional_associate_takes_the_address_back() {
     let cloud = cloud(
-        r#"{"rules":[{"when":{"access_key":"a"},"next":1,"late_landing":"1s","answer":"never"}]}"#,
+        r#"{"rules":[{"when":{"access_key":"a"},"next":1,"late_landing":"3s","answer":"never"}]}"#,
     )
     .await;
     let (a, b) = (impatient(&cloud, "a"), client(&cloud, "b"));

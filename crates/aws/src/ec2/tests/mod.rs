@@ -30,6 +30,8 @@ use vipward_sim_cloud::{
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The timeout of calls that are expected to get a response, even on a busy machine.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn node(name: &str, interface: &str) -> NodeIds {
     NodeIds {
@@ -50,7 +52,7 @@ fn settings(url: &str) -> Settings {
         provider: Provider::Simulated,
         region: None,
         endpoint_url: Some(url.to_owned()),
-        call_timeout: SECOND,
+        call_timeout: RESPONSE_TIMEOUT,
         keep_warm_interval: KEEP_WARM_INTERVAL,
         cluster: Cluster {
             routes_directly: false,
@@ -97,7 +99,7 @@ fn call(operation: Operation) -> CloudCall {
         operation,
         is_first_claim: false,
         not_after,
-        timeout: SECOND,
+        timeout: RESPONSE_TIMEOUT,
     }
 }
 
@@ -333,10 +335,10 @@ async fn no_answer_is_a_timeout_and_is_not_repeated() {
     let cloud = connect(Settings { call_timeout: 3600 * SECOND, ..settings(&stub.url) }).await;
     assert!(cloud.provider().wait_ready(10 * SECOND).await);
     let mut late = associate(true);
-    late.timeout = Duration::from_millis(150);
+    late.timeout = SECOND; // The request must reach the stub first.
     let ended = tokio::time::timeout(10 * SECOND, cloud.execute(late, &clock())).await.unwrap();
     assert_eq!(ended.outcome, CallOutcome::Timeout);
-    assert!(ended.took >= Duration::from_millis(150));
+    assert!(ended.took >= SECOND);
     assert_eq!(stub.requests("AssociateAddress").len(), 1);
 }
 

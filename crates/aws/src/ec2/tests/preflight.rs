@@ -81,7 +81,7 @@ async fn an_unknown_holder_may_be_a_peer_whose_ids_are_not_known() {
 #[tokio::test]
 async fn one_cause_is_reported_once() {
     for (reply, word) in [
-        (Reply::Hang, "did not respond to DescribeAddresses within 1s"),
+        (Reply::Hang, "did not respond to DescribeAddresses within 5s"),
         (Reply::Close, "endpoint_url"),
         (error(401, "AuthFailure"), "(AuthFailure): the credentials are not valid"),
         (error(503, "RequestLimitExceeded"), "throttling"),
