@@ -146,7 +146,7 @@ async fn a_program_that_times_out_is_killed_with_its_descendants() {
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("child");
     let script = |then: &str| format!("sleep 300 & echo $! > {}; {then}", file.display());
-    let hangs = CommandProvider::new(settings(&script("wait"), Duration::from_millis(300)));
+    let hangs = CommandProvider::new(settings(&script("wait"), Duration::from_secs(2)));
     let ended = claim(&hangs, Condition::Always).await.result.unwrap_err();
     assert_eq!(ended, CallOutcome::Timeout);
     ends(&file).await;
@@ -158,7 +158,11 @@ async fn a_program_that_times_out_is_killed_with_its_descendants() {
     // So are those of a program whose call is cancelled.
     fs::remove_file(&file).unwrap();
     let slow = programs(&script("wait"));
-    timeout(Duration::from_millis(500), claim(&slow, Condition::Always)).await.unwrap_err();
+    let has_started = || fs::read_to_string(&file).is_ok_and(|pid| pid.ends_with('\n'));
+    tokio::select! {
+        response = claim(&slow, Condition::Always) => panic!("the call ended: {:?}", response.result),
+        () = until("the child starts", has_started) => {}
+    }
     ends(&file).await;
 }
 

@@ -152,7 +152,7 @@ async fn a_command_that_hangs_dies_with_its_children() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("pid");
     let script = format!("sleep 1000 & echo $! > {}; wait", file.display());
-    let slow = verdict(argv(&["sh", "-c", &script]), Duration::from_millis(300)).await;
+    let slow = verdict(argv(&["sh", "-c", &script]), Duration::from_secs(2)).await;
     assert!(matches!(slow, Err(CheckError::Timeout(_))), "{slow:?}");
 
     let pid = std::fs::read_to_string(&file).unwrap();

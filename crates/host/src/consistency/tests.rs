@@ -159,7 +159,7 @@ impl Node {
             InotifyHandle::open(),
         );
         consistency.timeouts = CommandTimeouts {
-            command: Duration::from_millis(300),
+            command: Duration::from_secs(2),
             repair: TEST_TIMEOUT,
             reloaded: Duration::from_millis(300),
         };
@@ -333,9 +333,7 @@ async fn a_command_that_hangs_or_fails_is_reported_by_name() {
     let inventory = running.inventory().await;
     let told: Vec<&str> = inventory.problems.iter().map(|problem| &**problem).collect();
     assert_eq!(told.len(), 2, "{told:?}");
-    assert!(
-        told.iter().any(|it| it.contains("sleep 60") && it.ends_with("it timed out after 300ms"))
-    );
+    assert!(told.iter().any(|it| it.contains("sleep 60") && it.ends_with("it timed out after 2s")));
     assert!(told.iter().any(|it| it.contains("exit status: 3") && it.ends_with("broken")));
 
     // The other entries are still scanned.

@@ -235,7 +235,7 @@ async fn a_hook_that_times_out_is_terminated_with_its_descendants() {
     let stubborn = format!("trap '' TERM; echo $$ > {}; sleep 1000; sleep 1000", deaf.display());
     let mut settings =
         settings(&[&["sh", "-c", &polite], &["sh", "-c", &stubborn], &["true"]], &[]);
-    settings.limits = limits(300, 300, 5_000);
+    settings.limits = limits(1_500, 1_500, 5_000);
     let mut edge = Fixture::start(settings);
 
     // when they run,
