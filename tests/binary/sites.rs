@@ -588,7 +588,7 @@ fn the_probe_and_its_check_name_the_site_and_allow_for_a_slow_page() {
     on_node(|node| {
         serve(([127, 0, 0, 1], 81).into(), |request| {
             if request.path == "/" {
-                std::thread::sleep(std::time::Duration::from_millis(1200));
+                std::thread::sleep(std::time::Duration::from_millis(1800));
             }
             http(200, "", "")
         });

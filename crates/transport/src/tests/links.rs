@@ -247,8 +247,7 @@ async fn late_response_is_delivered_but_increments_the_loss_counter() {
     let settings = pair(1);
     let mut a = Node::start(settings.clone()).await;
     let mut b = Node::start(seen_from(&settings, B, 0xb)).await;
-    let vote_timeout = settings.timeouts.vote;
-    b.transport.set_timeouts(Timeouts { heartbeat: vote_timeout, ..settings.timeouts });
+    b.transport.set_timeouts(Timeouts { heartbeat: TEST_TIMEOUT, ..settings.timeouts });
     a.transport.send(B, &heartbeat(1));
     let id = b
         .wait(|input| match input {
@@ -371,17 +370,23 @@ async fn bind_error_names_the_address_in_use() {
 
 #[tokio::test]
 async fn number_of_open_connections_is_reported_despite_full_event_queue() {
-    let settings = pair(1);
+    let settings = Settings { timeouts: NO_TIMEOUTS, ..pair(1) };
     let (sender, mut inputs) = mpsc::channel(1);
     let stats = Arc::new(Stats::new(&settings.link_counts(), None));
-    let a = bind(settings.clone(), sender, stats).await.unwrap();
+    let a = bind(settings.clone(), sender, Arc::clone(&stats)).await.unwrap();
     let kill = spawn_peer(seen_from(&settings, B, 0xb));
     a.send(B, &heartbeat(1));
     // The transport's event queue has one slot, so the first event fills it and later events do not fit.
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    let answered = async {
+        while inputs.is_empty() || stats.last_round_trip(B, LinkId(0)).is_none() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(TEST_TIMEOUT, answered).await.unwrap();
     kill();
     let mut last = None;
-    while let Ok(Some(input)) = timeout(Duration::from_millis(200), inputs.recv()).await {
+    let limit = |is_closed| if is_closed { Duration::from_millis(200) } else { TEST_TIMEOUT };
+    while let Ok(Some(input)) = timeout(limit(last == Some(0)), inputs.recv()).await {
         if let Input::Connections { open, .. } = input {
             last = Some(open);
         }

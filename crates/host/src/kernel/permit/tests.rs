@@ -56,10 +56,10 @@ fn ends_by_itself(address: IpAddr) {
 
     let mut own = permits(address);
     assert!(!answers(&at), "the wall stands");
-    let first_end = after(300);
+    let first_end = after(1_500);
     assert!(own.apply(WEB, Permit::Open { until: first_end }));
     assert!(answers(&at));
-    assert!(own.apply(WEB, Permit::Renew { until: after(400) }));
+    assert!(own.apply(WEB, Permit::Renew { until: after(1_600) }));
     let at_most = after(5_000);
     while answers(&at) {
         assert!(clock::now() < at_most, "it ends with nobody's help");
