@@ -106,15 +106,9 @@ async fn nodes(before: impl FnMut(&mut Store) + Send + 'static) -> (Node, Node, 
     (a, b, shared_store)
 }
 
-/// Fetch limits with timeouts that are short enough for tests.
+/// The daemon's timeouts, with quick retries.
 pub(super) fn limits() -> FetchLimits {
-    FetchLimits {
-        dial: Duration::from_millis(300),
-        request: Duration::from_millis(400),
-        total: TEST_TIMEOUT,
-        retry_delay: Duration::from_millis(2),
-        ..FetchLimits::default()
-    }
+    FetchLimits { retry_delay: Duration::from_millis(2), ..FetchLimits::default() }
 }
 
 #[tokio::test]

@@ -105,12 +105,20 @@ fn start_of(path: &str) -> usize {
 
 /// Fetches the manifest from a rogue peer. Returns the error, the number of requests and the elapsed time.
 async fn fetch(behaviour: Behaviour) -> (FetchErrorKind, usize, Duration) {
+    fetch_within(limits(), behaviour).await
+}
+
+async fn fetch_within(
+    limits: FetchLimits,
+    behaviour: Behaviour,
+) -> (FetchErrorKind, usize, Duration) {
+    let test_timeout = limits.total + TEST_TIMEOUT;
     let settings = pair(1);
     let request_count = rogue(settings.nodes[1].links[0], behaviour).await;
     let a = Node::start(settings).await;
-    let fetcher = a.transport.fetcher().with_limits(limits());
+    let fetcher = a.transport.fetcher().with_limits(limits);
     let began = tokio::time::Instant::now();
-    let error = timeout(TEST_TIMEOUT * 2, fetcher.fetch_manifest(B)).await.unwrap().unwrap_err();
+    let error = timeout(test_timeout, fetcher.fetch_manifest(B)).await.unwrap().unwrap_err();
     let message = error.to_string();
     assert!(message.starts_with("cannot fetch the manifest of b: "), "{message}");
     assert!(!message.contains('\n') && message.len() < 300, "{message}");
@@ -185,11 +193,13 @@ const UNRELATED_MAC: &[u8] = b"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 
 #[tokio::test]
 async fn fetches_from_slow_or_unresponsive_peers_time_out() {
+    let request = Duration::from_millis(400);
     for behaviour in [(|_, _| RogueResponse::Dribble) as Behaviour, |_, _| RogueResponse::Nothing] {
-        let (problem, request_count, took) = fetch(behaviour).await;
+        let (problem, request_count, took) =
+            fetch_within(FetchLimits { request, ..limits() }, behaviour).await;
         assert_eq!(problem, FetchErrorKind::Unreachable("no response within 400ms".into()));
         assert_eq!(request_count, 2);
-        assert!(took >= limits().request * 2, "{took:?}");
+        assert!(took >= request * 2, "{took:?}");
     }
     // If the peer always responds that it is busy, the fetch retries until its total timeout.
     let settings = pair(1);
