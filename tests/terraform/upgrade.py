@@ -24,12 +24,12 @@ from typing import Any
 apply = SimpleNamespace(**runpy.run_path(str(Path(__file__).with_name("apply")), run_name="apply"))
 judged, must = apply.judged, apply.must
 
-COMMITS = ["41a9ede", "dbf1fc0", "970e6c9e"]
+COMMITS = ["797e796", "41a9ede", "dbf1fc0", "970e6c9e"]
 
 
 def nodes(commit: str) -> dict[str, dict[str, str]]:
     """lb-a's user data is plain text. lb-b's is compressed, and almost as large as EC2 allows."""
-    lines = 255 if commit in COMMITS[1:] else 266
+    lines = 255 if commit in COMMITS[2:] else 266
     setup = "\n".join(f"echo {hashlib.sha256(str(number).encode()).hexdigest()}" for number in range(lines))
     return {
         "lb-a": {"subnet_id": "${var.subnet_ids[0]}"},
