@@ -302,7 +302,8 @@ def wait_accepts_an_unloaded_acl_only_on_request(cluster: Cluster) -> None:
 
 
 def a_node_that_joins_with_pull_repairs_itself(cluster: Cluster) -> None:
-    cluster.standby.shell("systemctl stop vipward; rm -r /etc/vipward")
+    # A new node has no state. The old state would protect the edits of the previous cases from the repair.
+    cluster.standby.shell("systemctl stop vipward; rm -r /etc/vipward /var/lib/vipward")
     cluster.standby.shell(f"setfacl -m u:www-data:r {cluster.site}")
     cluster.master.write(CONFIG, cluster.master.read(CONFIG).replace("[consistency]\n", PULL))
     cluster.master.shell("vipward reload")
