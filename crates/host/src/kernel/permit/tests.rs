@@ -59,13 +59,14 @@ fn ends_by_itself(address: IpAddr) {
     let first_end = after(1_500);
     assert!(own.apply(WEB, Permit::Open { until: first_end }));
     assert!(answers(&at));
-    assert!(own.apply(WEB, Permit::Renew { until: after(1_600) }));
+    assert!(own.apply(WEB, Permit::Renew { until: after(2_500) }));
     let at_most = after(5_000);
     while answers(&at) {
         assert!(clock::now() < at_most, "it ends with nobody's help");
-        sleep(Duration::from_millis(10));
+        // More connections would fill the listener's queue of 128, which looks like an expired permit.
+        sleep(Duration::from_millis(50));
     }
-    assert!(clock::now() >= first_end, "it was renewed");
+    assert!(clock::now() >= first_end + Duration::from_millis(200), "it was renewed");
 
     // Neither an outdated renewal nor one that reaches the kernel late opens it again.
     assert!(!own.apply(WEB, Permit::Renew { until: first_end }));
