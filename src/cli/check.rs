@@ -104,6 +104,11 @@ pub(super) async fn check(
         let me = name.and_then(|name| config.node(name).ok()).map(|(id, _)| id);
         warn_about_hooks(&config, me);
         kernel::check(&config, me);
+
+        // An unreadable key is normal for an unprivileged user.
+        if let Err(error @ RunError::Keys { .. }) = daemon::read_keys(&config.key_file) {
+            err(format_args!("warning: the daemon cannot start: {error}"));
+        }
     }
 
     if !cloud || valid != Exit::Done {

@@ -52,6 +52,9 @@ fn a_key_file_without_a_key() {
     let (plan, _cloud) = plan_with_cloud();
     std::fs::write(plan.path("cluster.key"), "not base64!\n").unwrap();
     refused(&plan, &["security.key_file: ", "line 1 is not base64", "vipward keygen"]);
+    let checked = plan.check(0, &[]).exits(0);
+    assert!(checked.stderr.contains("line 1 is not base64"), "{checked:#?}");
+
     std::fs::write(plan.path("cluster.key"), "c2hvcnQ=\n").unwrap();
     refused(&plan, &["security.key_file: ", "has 5 bytes, but 32 or more"]);
     std::fs::write(plan.path("cluster.key"), "\n").unwrap();
