@@ -164,6 +164,13 @@ class PropertyTests(unittest.TestCase):
         lost = [hung, replace(hung, sent=10.03)]
         self.assertEqual(without_handovers([before, reset, *lost, after]), [before, *lost, after])
 
+    def test_a_hung_request_is_open_at_a_handover_only_if_it_connected_earlier(self):
+        before, after = Sample(1.0, 1.1, "lb-a"), Sample(1.2, 1.3, "lb-b")
+        earlier, later = (Sample(1.3, 3.0, "", HUNG, setup_seconds=seconds) for seconds in (0.2, 0.05))
+
+        self.assertEqual(without_handovers([before, after, earlier]), [before, after])
+        self.assertEqual(without_handovers([before, after, later]), [before, after, later])
+
     def test_one_failure_justifies_one_move(self) -> None:
         history = failover(CLOUD, 0.5)
         history.owners["web"].append((30, "lb-a"))

@@ -48,6 +48,8 @@ class Sample:
     is_locked_out: bool = False
     # Whether the first SYN was lost. Unlike a response time, this does not depend on the machine's load.
     is_delayed: bool = False
+    # How long a hung request's connection had been open at `sent`.
+    setup_seconds: float = 0.0
 
     @property
     def is_prompt(self) -> bool:
@@ -108,7 +110,7 @@ def request(address: str, source: str | None = None, service: Service = PLAIN_HT
             response = exchange(channel, service, "/", "Connection: close")
             return replace(response, sent=sent, is_delayed=retransmissions > 0)
     except TimeoutError:
-        return Sample(unanswered, time.monotonic(), "", HUNG)
+        return Sample(unanswered, time.monotonic(), "", HUNG, setup_seconds=unanswered - sent)
     except OSError as error:
         return Sample(sent, time.monotonic(), "", str(error))
 

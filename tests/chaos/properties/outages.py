@@ -29,7 +29,8 @@ def without_handovers(samples: list[Sample]) -> list[Sample]:
             # On a busy machine, several established connections can be open at once.
             omitted.update(it for it in samples if it.is_cut and it.sent < first.sent <= it.ended + UNCERTAINTY_SECONDS)
 
-            lost = [it for it in samples if last.sent < it.sent < first.sent and it not in omitted]
+            between = [sample for sample in samples if last.sent < sample.sent < first.sent + sample.setup_seconds]
+            lost = [sample for sample in between if sample not in omitted]
             omitted.update(lost if len(lost) == 1 else [])
 
     return [it for it in samples if it not in omitted]
