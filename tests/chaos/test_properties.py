@@ -164,7 +164,7 @@ class PropertyTests(unittest.TestCase):
         lost = [hung, replace(hung, sent=10.03)]
         self.assertEqual(without_handovers([before, reset, *lost, after]), [before, *lost, after])
 
-    def test_a_hung_request_is_open_at_a_handover_only_if_it_connected_earlier(self):
+    def test_a_hung_request_is_open_at_a_handover_only_if_it_connected_earlier(self) -> None:
         before, after = Sample(1.0, 1.1, "lb-a"), Sample(1.2, 1.3, "lb-b")
         earlier, later = (Sample(1.3, 3.0, "", HUNG, setup_seconds=seconds) for seconds in (0.2, 0.05))
 
