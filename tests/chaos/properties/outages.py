@@ -18,7 +18,8 @@ SETTLING_SECONDS = 5
 
 
 # EXEMPTION: `outage`, `takeover`, `harm`. When a different node begins to serve, one request may be lost, and the
-# connections that are open at that instant may be reset. Reason: A move breaks open connections.
+# connections that are open at that instant may be reset. A hung request counts from the time at which it began to
+# connect. Reason: A move breaks open connections.
 def without_handovers(samples: list[Sample]) -> list[Sample]:
     """Omits the requests that are open at the instant at which the other load balancer takes over."""
     answered = [it for it in samples if it.is_prompt]
