@@ -7,8 +7,10 @@
 //!
 //! - The node's runs have failed for at least 2 s and `fall` times, and the peer has passed a run that began after
 //!   that.
-//! - The peer has passed every run for 30 s, or since 2 s before the node's first failure. A failure counts as the
-//!   first only after 30 s without one, so lasting random errors move nothing.
+//! - The peer has passed every run for 30 s, or since before the node's first failure. If the peer had only just begun
+//!   to fail before those runs, they must have started 2 s earlier. A failure counts as the first only after 30 s
+//!   without one, so lasting random errors move nothing.
+//! - The last run on each node used the configuration that the node has now. Earlier runs still count after a reload.
 //! - The peer passes every comparative check that the node passes.
 
 use std::time::Duration;
@@ -27,12 +29,14 @@ const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
 /// The recent runs of one comparative check on this node.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Runs {
-    /// What the load balancer had loaded in the last run. A series of runs says nothing about a different configuration.
+    /// What the load balancer had loaded in the last run.
     load: Option<Digest>,
     /// When the first and the last of the consecutive passed runs began.
     passed: Option<(Timestamp, Timestamp)>,
     /// When the first of the consecutive failed runs ended.
     failing_since: Option<Timestamp>,
+    /// When the latest series of consecutive failed runs began, even if it has ended.
+    failures_began: Option<Timestamp>,
     /// The start of the first failed run since this node last recovered, and the end of the latest.
     episode: Option<(Timestamp, Timestamp)>,
     /// Whether the latest failure may have been a maintenance page.
@@ -43,6 +47,7 @@ impl Runs {
     /// Records a run that has just ended.
     #[fault(EachErrorBeginsEpisode: is_recovered = self.failing_since.is_none())]
     #[fault(InconclusiveRunPasses: has_passed = !has_failed)]
+    #[fault(ReloadForgetsPasses => { self.passed.take_if(|_| self.load != Some(load)); })]
     pub(crate) fn record(
         &mut self,
         now: Timestamp,
@@ -50,9 +55,7 @@ impl Runs {
         took: Duration,
         load: Digest,
     ) {
-        if self.load.replace(load) != Some(load) {
-            (self.passed, self.failing_since) = (None, None);
-        }
+        self.load = Some(load);
 
         let began = now - took;
         let has_failed = matches!(outcome, RunOutcome::Failed | RunOutcome::Unavailable);
@@ -65,14 +68,22 @@ impl Runs {
             self.episode = Some((first, now));
             self.is_unavailable = outcome == RunOutcome::Unavailable;
         }
+        if has_failed && self.failing_since.is_none() {
+            self.failures_began = Some(began);
+        }
         self.failing_since = has_failed.then(|| self.failing_since.unwrap_or(now));
         self.passed = has_passed.then(|| (self.passed.map_or(began, |(first, _)| first), began));
     }
 
-    /// The consecutive passed runs with the configuration `load`.
+    /// The consecutive passed runs, if the last of them used the configuration `load`.
+    #[fault(NewStandbyWaits: has_clean_start = false)]
     pub(crate) fn passes(&self, now: Timestamp, load: Digest) -> Option<Passes> {
         let (first, last) = self.passed.filter(|_| self.load == Some(load))?;
-        Some(Passes { first_age: now.since(first), last_age: now.since(last) })
+        // The margin allows for the time until each node's next run.
+        let has_clean_start =
+            self.failures_began.is_none_or(|at| first.since(at) >= FAILURE_SKEW * 2);
+
+        Some(Passes { first_age: now.since(first), last_age: now.since(last), has_clean_start })
     }
 
     /// Whether a peer's passed runs, as of `reported_at`, show that it does not share this node's current failure.
@@ -95,7 +106,8 @@ impl Runs {
         let confirmed_at = failed_at.max(failing_since + FAILURE_SKEW);
         let still_fails = self.load == Some(load) && last_failure >= confirmed_at;
         let is_later = peer.last_age < reported_at.since(confirmed_at);
-        let is_unaffected = peer.first_age > reported_at.since(first_failure) + FAILURE_SKEW
+        let lead = if peer.has_clean_start { Duration::ZERO } else { FAILURE_SKEW };
+        let is_unaffected = peer.first_age > reported_at.since(first_failure) + lead
             || peer.first_age.saturating_sub(peer.last_age) >= RECOVERY_PERIOD;
 
         still_fails && is_later && is_unaffected

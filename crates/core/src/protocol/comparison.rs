@@ -26,6 +26,8 @@ pub struct Passes {
     pub first_age: Duration,
     /// The time since the last of these runs began.
     pub last_age: Duration,
+    /// Whether no failure began shortly before these runs. A different node might notice such a failure only later.
+    pub has_clean_start: bool,
 }
 
 /// The state of one comparative check on a node.

@@ -91,6 +91,29 @@ fn master_that_alone_fails_gives_up_the_group_and_its_clients_within_four_second
 }
 
 #[test]
+fn reloads_do_not_delay_the_move() {
+    let mut site = Site::new();
+    for release in [41, 42] {
+        site.net.reload(A, Digest([release; 32]));
+        site.net.reload(B, Digest([release; 32]));
+        site.steady(2, [Failed, Passed]);
+    }
+    assert_eq!(site.net.moves, [B]);
+}
+
+#[test]
+fn standby_that_first_passed_just_before_the_failure_takes_over_without_delay() {
+    for earlier in [Inconclusive, Failed] {
+        let mut site = Site::new();
+        site.steady(6, [Passed, earlier]);
+        site.steady(1, [Passed, Passed]);
+
+        site.steady(4, [Failed, Passed]);
+        assert_eq!(site.net.moves, [B], "{earlier:?}");
+    }
+}
+
+#[test]
 fn failures_within_two_seconds_and_recoveries_within_twenty_move_nothing() {
     let mut outages: Vec<[Range<u64>; 2]> = Vec::new();
     for start in [3_000, 3_100, 3_950] {

@@ -177,7 +177,7 @@ fn comparison(is_full: bool) -> vipward_core::ComparisonReport {
     use vipward_core::{CheckReport, ComparativeMove, ComparisonReport, Passes};
 
     let [first_age, last_age, pause_left] = [3, 2, 1].map(Duration::from_secs);
-    let passes = Some(Passes { first_age, last_age });
+    let passes = Some(Passes { first_age, last_age, has_clean_start: true });
     let report = ComparisonReport {
         checks: vec![CheckReport {
             name: "site".into(),

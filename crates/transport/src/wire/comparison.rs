@@ -32,6 +32,8 @@ struct WireCheck {
     is_unavailable: bool,
     /// The ages of the first and the last of the consecutive passed runs.
     passes_us: Option<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_clean_start: bool,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -51,6 +53,7 @@ impl WireComparison {
             passes_us: check
                 .passes
                 .map(|passes| (micros(passes.first_age), micros(passes.last_age))),
+            has_clean_start: check.passes.is_some_and(|passes| passes.has_clean_start),
         });
 
         (*report != ComparisonReport::default()).then(|| Self {
@@ -72,6 +75,7 @@ impl WireComparison {
             passes: check.passes_us.map(|(first, last)| Passes {
                 first_age: Duration::from_micros(first),
                 last_age: Duration::from_micros(last),
+                has_clean_start: check.has_clean_start,
             }),
         });
         let last_move = self.last_move.map(|last| {
