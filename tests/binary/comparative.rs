@@ -55,3 +55,36 @@ fn errors_on_the_master_move_the_group_but_a_maintenance_page_does_not() {
     cluster
         .wait_status(1, "the rate limit", |status| status["checks"][0]["reason"] == "status 429");
 }
+
+#[test]
+fn a_slow_page_is_no_outage_but_a_master_without_any_response_is_replaced() {
+    let mut plan = Plan::new();
+    plan.config += CHECK;
+    let delays = [0, 1].map(|node| {
+        let seconds = Arc::new(AtomicU16::new(0));
+        let current = Arc::clone(&seconds);
+        serve_on_socket(&plan.path(NAMES[node]).join("site.sock"), move |_| {
+            std::thread::sleep(Duration::from_secs(current.load(Ordering::SeqCst).into()));
+            http(200, "", "")
+        });
+        seconds
+    });
+    let mut cluster = plan.start();
+    cluster.wait_leads(0);
+
+    // First only the master is slow, and then both nodes are.
+    for (node, delay) in delays.iter().enumerate() {
+        delay.store(2, Ordering::SeqCst);
+        cluster
+            .wait_status(node, "the slow page", |status| status["checks"][0]["reason"].is_string());
+        holds_for(QUIET_PERIOD, "the VIP stays", || {
+            cluster.cloud.done("AssociateAddress").len() == 1
+        });
+        cluster.ask(node, &["wait", "--timeout", "30s"]).exits(0);
+    }
+
+    delays[1].store(0, Ordering::SeqCst);
+    cluster.wait_status(1, "a quick page", |status| status["checks"][0]["reason"].is_null());
+    delays[0].store(60, Ordering::SeqCst);
+    cluster.wait_leads(1);
+}

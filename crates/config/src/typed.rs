@@ -169,6 +169,8 @@ pub struct VipProbe {
 impl VipProbe {
     /// The default of `probe.timeout`.
     pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
+    /// The timeout that `init` writes. A page that responds within this time is slow, but not down.
+    pub const SLOW_PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 }
 
 /// The settings for keeping established connections alive after a switchover.

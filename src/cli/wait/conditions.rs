@@ -140,7 +140,9 @@ fn not_ready(status: &StatusDocument) -> Option<String> {
 fn unproven(node: &str, check: &CheckDocument, waited: Duration) -> Option<String> {
     let is_fresh = check.passed_ms_ago.is_some_and(|age| Duration::from_millis(age) < waited);
     let name = &check.name;
-    (!is_fresh).then(|| match &check.reason {
+    let failure = check.reason.as_ref().filter(|_| check.passed_ms_ago.is_none());
+
+    (!is_fresh).then(|| match failure {
         Some(reason) if check.comparative => {
             format!("check {name} on {node} failed: {reason}; {ALLOW_ERRORS_HINT}")
         }

@@ -26,6 +26,7 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
     pub(super) request: Request,
+    /// The timeout of the comparative check, within which the request has passed.
     pub(super) timeout: Duration,
     outcome: Outcome,
     pub(crate) port: u16,
@@ -101,9 +102,7 @@ impl Probe {
         if self.is_rate_limited() {
             keys.push("probe.interval = \"5s\"".to_owned());
         }
-        if self.timeout != VipProbe::DEFAULT_TIMEOUT {
-            keys.push(format!("probe.timeout = \"{:?}\"", self.timeout));
-        }
+        keys.push(format!("probe.timeout = \"{:?}\"", VipProbe::SLOW_PAGE_TIMEOUT));
         keys.join("\n")
     }
 }

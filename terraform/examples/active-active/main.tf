@@ -46,6 +46,8 @@ module "vipward" {
       addresses = { public = { kind = "elastic-ip" } }
       seamless  = true
       probe     = { url = "http://{public}/", status = ["200-499"] }
+
+      configuration = "probe.timeout = '5s'" # a slow page is no outage
     }
     two = {
       priority  = { lb-a = 190, lb-b = 200 }
@@ -53,6 +55,8 @@ module "vipward" {
       addresses = { public = { kind = "elastic-ip" } }
       seamless  = true
       probe     = { url = "http://{public}/", status = ["200-499"] }
+
+      configuration = "probe.timeout = '5s'" # a slow page is no outage
     }
   }
   package            = var.package

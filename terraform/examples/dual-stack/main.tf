@@ -61,6 +61,8 @@ module "vipward" {
       ports    = [80]
       # The other nodes request the VIP as a client does.
       probe = { url = "http://{public}/", status = ["200-499"] }
+
+      configuration = "probe.timeout = '5s'" # a slow page is no outage
     }
   }
   package            = var.package

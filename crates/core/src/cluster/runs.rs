@@ -46,6 +46,7 @@ pub(crate) struct Runs {
 impl Runs {
     /// Records a run that has just ended.
     #[fault(EachErrorBeginsEpisode: is_recovered = self.failing_since.is_none())]
+    #[fault(QueueMovesVips: has_failed = !matches!(outcome, RunOutcome::Passed | RunOutcome::Inconclusive))]
     #[fault(InconclusiveRunPasses: has_passed = !has_failed)]
     #[fault(ReloadForgetsPasses => { self.passed.take_if(|_| self.load != Some(load)); })]
     pub(crate) fn record(
@@ -63,7 +64,7 @@ impl Runs {
         let is_recovered = self.failing_since.is_none()
             && self.episode.is_some_and(|(_, last)| now.since(last) >= RECOVERY_PERIOD);
 
-        if has_failed {
+        if has_failed || outcome == RunOutcome::Queued {
             let first = self.episode.filter(|_| !is_recovered).map_or(began, |(first, _)| first);
             self.episode = Some((first, now));
             self.is_unavailable = outcome == RunOutcome::Unavailable;

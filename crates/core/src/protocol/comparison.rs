@@ -15,7 +15,10 @@ pub enum RunOutcome {
     Failed,
     /// The response may be an error or a maintenance page. It counts only against a peer with the same configuration.
     Unavailable,
-    /// The run shows neither a failure nor that the node serves, as with a rate limit.
+    /// There was no timely response from a load balancer that queues requests. The run fails, but never counts against
+    /// the node, because a move would take the queue's cause along.
+    Queued,
+    /// The run shows neither a failure nor that the node serves, as with a rate limit or a slow page.
     Inconclusive,
 }
 

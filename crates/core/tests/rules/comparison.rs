@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use vipward_core::RunOutcome::{Failed, Inconclusive, Passed, Unavailable};
+use vipward_core::RunOutcome::{Failed, Inconclusive, Passed, Queued, Unavailable};
 use vipward_core::*;
 
 use crate::fixture::*;
@@ -210,6 +210,16 @@ fn maintenance_page_moves_nothing_whichever_node_gets_it_first() {
 }
 
 #[test]
+fn queue_moves_nothing_and_does_not_delay_a_later_move() {
+    let mut site = Site::new();
+    site.steady(60, [Queued, Passed]);
+    assert_eq!((site.net.masters(), site.sheds_clients(A)), (vec![A], false));
+
+    site.steady(4, [Unavailable, Passed]);
+    assert_eq!(site.net.moves, [B]);
+}
+
+#[test]
 fn unavailable_master_yields_to_a_standby_with_the_same_configuration() {
     let mut site = Site::new();
     site.steady(4, [Unavailable, Passed]);
@@ -287,10 +297,11 @@ fn with_expired(on_master: &[&str], on_standby: &[&str]) -> Site {
     site
 }
 
-fn defective_standbys() -> [Site; 2] {
-    let mut failing = Site::new();
+fn defective_standbys() -> [Site; 3] {
+    let (mut failing, mut unresponsive) = (Site::new(), Site::new());
+    unresponsive.steady(10, [Passed, Queued]);
     failing.steady(10, [Passed, Failed]);
-    [failing, with_expired(&["old.crt"], &["old.crt", "www.crt"])]
+    [failing, unresponsive, with_expired(&["old.crt"], &["old.crt", "www.crt"])]
 }
 
 #[test]

@@ -144,7 +144,7 @@ async fn has_closed_listeners(balancer: &Balancer) -> bool {
     services.peek().is_some() && services.all(|listener| !open.contains(&listener.address))
 }
 
-fn loopback_target(kind: &CheckKind) -> Option<SocketAddr> {
+pub(super) fn loopback_target(kind: &CheckKind) -> Option<SocketAddr> {
     let address = match kind {
         CheckKind::Tcp { addr } => *addr,
         CheckKind::Http { url } => {

@@ -68,7 +68,7 @@ mod tests {
     use vipward_core::{CheckId, Input};
     use vipward_test_support::sample_config::config_with;
 
-    use super::super::{BridgeStatus, repeat};
+    use super::super::{BridgeStatus, Reporter, Stopped, repeat};
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(30);
@@ -79,7 +79,7 @@ mod tests {
         program: PathBuf,
         inputs: mpsc::Receiver<Input>,
         reasons: FailureReasons,
-        _check: AbortOnDropHandle<()>,
+        _check: AbortOnDropHandle<Result<(), Stopped>>,
         _directory: tempfile::TempDir,
     }
 
@@ -99,8 +99,8 @@ mod tests {
             let (sender, inputs) = mpsc::channel(16);
             let (reasons, run_now) = (FailureReasons::default(), watch::channel(()).1);
             let bridge = watch::channel(BridgeStatus::default()).1;
-            let task =
-                repeat(CheckId(0), check, Duration::ZERO, sender, reasons.clone(), run_now, bridge);
+            let reporter = Reporter::new(CheckId(0), check, sender, reasons.clone());
+            let task = repeat(reporter, Duration::ZERO, run_now, bridge);
             let _check = AbortOnDropHandle::new(tokio::spawn(task));
 
             let mut watched = Self { program, inputs, reasons, _check, _directory: directory };

@@ -11,6 +11,7 @@ mod expiry;
 mod interface;
 mod process;
 mod reasons;
+mod reporter;
 mod server;
 mod targets;
 #[cfg(test)]
@@ -22,10 +23,12 @@ use accept_queue::QueueCheck;
 use balancer::Review;
 pub use balancer::health_listener;
 use command::CommandCheck;
+use comparative::{SiteCheck, slow_page_limit};
 pub use expiry::{expiry_time, expiry_warning};
 use process::ProcessCheck;
 use reasons::CurrentExcuse;
 pub use reasons::{Excuse, FailureReasons, LastRun};
+use reporter::{Reporter, Stopped};
 use rustix::io::Errno;
 pub(crate) use server::ServerProbe;
 pub use targets::targeted_vip;
@@ -52,6 +55,8 @@ const LOCAL_ERRORS: [Errno; 6] =
 enum CheckError {
     #[error("timed out after {0:?}")]
     Timeout(Duration),
+    #[error("served, but not within {0:?}")]
+    Slow(Duration),
     #[error("the health listener on {0} is not responding")]
     Unresponsive(std::net::SocketAddr),
     #[error("the process is running, but has closed its listeners")]
@@ -112,15 +117,21 @@ pub enum CheckOutcome {
 pub async fn run_once(config: &Config, me: NodeId) -> Vec<(String, CheckOutcome)> {
     let mut tries = JoinSet::new();
     for (index, check) in config.checks_of(me).cloned().enumerate() {
+        let site = SiteCheck::new(&check, slow_page_limit(config));
         tries.spawn(async move {
-            let mut runner = Runner::new(check.kind, check.effect);
-            let tried = match timeout(check.timeout, runner.attempt()).await {
-                Ok(Ok(())) => CheckOutcome::Passed,
-                Ok(Err(failure)) if failure.is_unrunnable() => {
+            let result = match site {
+                Some(site) => site.attempt().await,
+                None => timeout(check.timeout, Runner::new(check.kind).attempt())
+                    .await
+                    .unwrap_or(Err(CheckError::Timeout(check.timeout))),
+            };
+
+            let tried = match result {
+                Ok(()) => CheckOutcome::Passed,
+                Err(failure) if failure.is_unrunnable() => {
                     CheckOutcome::NotRunnable(failure.to_string())
                 }
-                Ok(Err(failure)) => CheckOutcome::Failed(failure.to_string()),
-                Err(_) => CheckOutcome::Failed(CheckError::Timeout(check.timeout).to_string()),
+                Err(failure) => CheckOutcome::Failed(failure.to_string()),
             };
             (index, check.name, tried)
         });
@@ -172,6 +183,7 @@ impl Handle {
         let checks = config.checks_of(*me).cloned().collect();
         tasks.spawn(run(
             checks,
+            slow_page_limit(config),
             inputs.clone(),
             self.reasons(),
             self.run_now.clone(),
@@ -187,10 +199,11 @@ impl Handle {
     }
 }
 
-/// Runs all checks until `stop` is cancelled. Checks run concurrently, but the runs of one check never overlap.
+/// Runs all checks until `stop` is cancelled. Checks run concurrently, but only the runs of a [`SiteCheck`] overlap.
 /// A failure's reason is stored in `reasons` before the result is sent. A change of `run_now` runs each check early.
 async fn run(
     checks: Vec<Check>,
+    slow_page_limit: Duration,
     inputs: mpsc::Sender<Input>,
     reasons: FailureReasons,
     run_now: watch::Receiver<()>,
@@ -206,15 +219,12 @@ async fn run(
             CheckEffect::Fatal | CheckEffect::Comparative => Duration::ZERO,
             CheckEffect::Weight(_) => random.up_to(check.interval.min(MAX_START_DELAY)),
         };
-        tasks.spawn(repeat(
-            CheckId(index),
-            check,
-            wait,
-            inputs.clone(),
-            reasons.clone(),
-            run_now.clone(),
-            bridge.clone(),
-        ));
+
+        let reporter = Reporter::new(CheckId(index), check, inputs.clone(), reasons.clone());
+        match SiteCheck::new(&reporter.check, slow_page_limit) {
+            Some(site) => tasks.spawn(site.repeat(reporter, run_now.clone())),
+            None => tasks.spawn(repeat(reporter, wait, run_now.clone(), bridge.clone())),
+        };
     }
     drop(inputs);
     let _ = stop.run_until_cancelled(async { while tasks.join_next().await.is_some() {} }).await;
@@ -223,31 +233,25 @@ async fn run(
 
 /// Runs one check repeatedly, until the core has stopped.
 async fn repeat(
-    id: CheckId,
-    check: Check,
+    mut reporter: Reporter,
     wait: Duration,
-    inputs: mpsc::Sender<Input>,
-    reasons: FailureReasons,
     mut run_now: watch::Receiver<()>,
     bridge: watch::Receiver<BridgeStatus>,
-) {
-    let mut runner = Runner::new(check.kind.clone(), check.effect);
+) -> Result<(), Stopped> {
+    let (id, check, reasons) = (reporter.id, reporter.check.clone(), reporter.reasons.clone());
+    let mut runner = Runner::new(check.kind.clone());
     if let Runner::Process(process) = &mut runner {
         process.set_container(reasons.container());
     }
 
     let mut review = Review::default();
-    let effect = check.effect;
-    let is_fatal = effect == CheckEffect::Fatal;
-    reasons.set_last_run(id, LastRun { effect, excuse: None, passed_at: None });
+    let is_fatal = check.effect == CheckEffect::Fatal;
     let _suspicion = if let Runner::AcceptQueue(queues) = &runner {
-        Some(queues.report_suspicion(id, inputs.clone()))
+        Some(queues.report_suspicion(id, reporter.inputs.clone()))
     } else {
         None
     };
 
-    let mut last = None;
-    let mut reported = None;
     let mut current_excuse = CurrentExcuse::default();
     // Whether an exit has been reported, and the service has not been seen since.
     let mut gone = false;
@@ -271,8 +275,10 @@ async fn repeat(
             runner.attempt_with_grace(check.timeout, period.unwrap_or_default(), &reasons).await;
         let verdict = review.apply(&check, reasons.balancer().filter(|_| scheduled), verdict).await;
         let took = clock::now().since(began);
-        let excuse =
-            runner.excuse(&verdict, is_fatal && last.is_some() && bridge.borrow().is_last_resort);
+        let excuse = runner.excuse(
+            &verdict,
+            is_fatal && reporter.has_passed.is_some() && bridge.borrow().is_last_resort,
+        );
         let verdict = if excuse.is_some() { Ok(()) } else { verdict };
 
         let passed = verdict.is_ok();
@@ -284,35 +290,13 @@ async fn repeat(
         }
 
         let excuse = current_excuse.after_run(passed, excuse, check.fall);
-        reasons.set(id, verdict.as_ref().err());
-        reasons.set_last_run(id, LastRun { effect, excuse, passed_at: passed.then_some(began) });
-        if let Runner::Http { client, .. } = &runner {
+        if let Runner::Http(client) = &runner {
             reasons.set_certificate(id, client.certificate());
         }
+        reporter.describe_run(began, &verdict, excuse).await?;
 
-        let reason = reasons.get(id);
-        if reported != reason {
-            // Peers receive the reason, so that they can explain why this node cannot take over.
-            let input = Input::CheckReason {
-                check: id,
-                reason: reason.as_deref().map(Into::into),
-                is_runnable: reasons.is_runnable(id),
-            };
-            if inputs.send(input).await.is_err() {
-                return;
-            }
-            reported = reason;
-        }
-        if last.replace(passed) != Some(passed) {
-            match &verdict {
-                Ok(()) => tracing::info!(check = check.name, "the check passes"),
-                Err(error) => tracing::warn!(check = check.name, %error, "the check fails"),
-            }
-        }
-
-        let result = if effect == CheckEffect::Comparative {
-            let proxy = reasons.balancer().map(|balancer| balancer.proxy);
-            let outcome = comparative::outcome(&verdict, proxy, reasons.is_restarting());
+        let result = if check.effect == CheckEffect::Comparative {
+            let outcome = comparative::classify(&check, &verdict, took, &reasons);
             Input::ComparativeResult { check: id, outcome, took }
         } else {
             Input::CheckResult { check: id, passed }
@@ -320,16 +304,14 @@ async fn repeat(
 
         // An exit is conclusive, so it counts as `fall` failed runs.
         for _ in 0..if exited { check.fall } else { 1 } {
-            if inputs.send(result.clone()).await.is_err() {
-                return;
-            }
+            reporter.send(result.clone()).await?;
         }
     }
 }
 
 /// A check and what it keeps from run to run.
 enum Runner {
-    Http { client: HttpClient, rejected: &'static [u16] },
+    Http(HttpClient),
     Tcp(std::net::SocketAddr),
     Command(CommandCheck),
     Process(ProcessCheck),
@@ -339,13 +321,9 @@ enum Runner {
 }
 
 impl Runner {
-    fn new(kind: CheckKind, effect: CheckEffect) -> Self {
+    fn new(kind: CheckKind) -> Self {
         match kind {
-            CheckKind::Http { url } => {
-                let is_comparative = effect == CheckEffect::Comparative;
-                let rejected = if is_comparative { comparative::DELIBERATE_STATUSES } else { &[] };
-                Self::Http { client: HttpClient::new(url), rejected }
-            }
+            CheckKind::Http { url } => Self::Http(HttpClient::new(url)),
             CheckKind::Tcp { addr } => Self::Tcp(addr),
             CheckKind::Command { argv, remark } => Self::Command(CommandCheck { argv, remark }),
             CheckKind::Process { name } => Self::Process(ProcessCheck::new(name)),
@@ -370,7 +348,7 @@ impl Runner {
     /// Runs the check once. Dropping the future, as a timeout does, releases all of the run's resources.
     async fn attempt(&mut self) -> Result<(), CheckError> {
         match self {
-            Self::Http { client, rejected } => Ok(client.get_status(rejected).await.map(drop)?),
+            Self::Http(client) => Ok(client.get().await?),
             Self::Tcp(target) => {
                 tokio::net::TcpStream::connect(*target).await?;
                 Ok(())

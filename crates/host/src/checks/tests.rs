@@ -26,7 +26,7 @@ fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
 }
 
 async fn verdict(kind: CheckKind, limit: Duration) -> Result<(), CheckError> {
-    match timeout(limit, Runner::new(kind, CheckEffect::Fatal).attempt()).await {
+    match timeout(limit, Runner::new(kind).attempt()).await {
         Ok(verdict) => verdict,
         Err(_) => Err(CheckError::Timeout(limit)),
     }
@@ -177,8 +177,15 @@ async fn a_check_that_hangs_delays_no_other() {
     let (inputs, mut verdicts) = mpsc::channel(8);
     let stop = CancellationToken::new();
     let reasons = FailureReasons::default();
-    let running =
-        tokio::spawn(run(checks, inputs, reasons, watch::channel(()).1, no_bridge(), stop.clone()));
+    let running = tokio::spawn(run(
+        checks,
+        Duration::ZERO,
+        inputs,
+        reasons,
+        watch::channel(()).1,
+        no_bridge(),
+        stop.clone(),
+    ));
 
     for _ in 0..3 {
         let verdict = timeout(TEST_TIMEOUT, verdicts.recv()).await.unwrap();
@@ -210,6 +217,7 @@ async fn the_failure_reason_is_available_when_the_result_arrives() {
     let (reasons, stop) = (FailureReasons::default(), CancellationToken::new());
     let running = tokio::spawn(run(
         checks,
+        Duration::ZERO,
         inputs,
         reasons.clone(),
         watch::channel(()).1,
@@ -254,6 +262,7 @@ async fn a_check_runs_ahead_of_its_interval_on_request() {
     let (request, run_now) = watch::channel(());
     tokio::spawn(run(
         vec![check],
+        Duration::ZERO,
         inputs,
         FailureReasons::default(),
         run_now,

@@ -17,6 +17,9 @@ use vipward_sys::clock;
 use vipward_sys::http::{HttpClient, HttpError, HttpTarget, resolve};
 use vipward_sys::netlink::Netlink;
 
+/// A request fails if its first SYN is lost. Otherwise, a long `timeout` would hide the outage of a failover.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The result of one probe request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Outcome {
@@ -54,7 +57,9 @@ pub async fn run(
     intercepted: impl Fn(SocketAddr) -> Option<Outcome>,
     mut report: impl FnMut(Sample),
 ) {
-    let client = &HttpClient::new(probe.target.clone()).with_resolve_timeout(probe.timeout / 2);
+    let client = &HttpClient::new(probe.target.clone())
+        .with_resolve_timeout(probe.timeout / 2)
+        .with_connect_timeout(CONNECT_TIMEOUT);
     let (obstacle, intercepted) = (&obstacle, &intercepted);
 
     let blocked = || async move {

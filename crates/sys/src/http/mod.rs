@@ -99,13 +99,19 @@ pub struct HttpClient {
     target: HttpTarget,
     tls: tls::TlsState,
     resolve_timeout: Duration,
+    connect_timeout: Duration,
 }
 
 impl HttpClient {
     /// Creates a client, without any I/O.
     #[must_use]
     pub fn new(target: HttpTarget) -> Self {
-        Self { target, tls: tls::TlsState::default(), resolve_timeout: Duration::MAX }
+        Self {
+            target,
+            tls: tls::TlsState::default(),
+            resolve_timeout: Duration::MAX,
+            connect_timeout: Duration::MAX,
+        }
     }
 
     /// A client for `target` that shares the loaded CA certificates, and the last certificate seen, with this one.
@@ -120,6 +126,12 @@ impl HttpClient {
     #[must_use]
     pub fn with_resolve_timeout(self, resolve_timeout: Duration) -> Self {
         Self { resolve_timeout, ..self }
+    }
+
+    /// Gives up sooner on a TCP connection than on a response.
+    #[must_use]
+    pub fn with_connect_timeout(self, connect_timeout: Duration) -> Self {
+        Self { connect_timeout, ..self }
     }
 
     /// The validity of the last certificate that the server presented, whether or not it was accepted.
@@ -198,13 +210,9 @@ impl HttpClient {
 
         let stream: Box<dyn Stream> = if target.tls {
             let settings = self.tls.settings(&target.options.trust).await?;
-            Box::new(
-                self.tls
-                    .handshake(settings, target, connect(target, self.resolve_timeout).await?)
-                    .await?,
-            )
+            Box::new(self.tls.handshake(settings, target, connect(self).await?).await?)
         } else {
-            connect(target, self.resolve_timeout).await?
+            connect(self).await?
         };
 
         let mut client = hyper::client::conn::http1::Builder::new();
@@ -223,21 +231,24 @@ impl HttpClient {
     }
 }
 
-async fn connect(
-    target: &HttpTarget,
-    resolve_timeout: Duration,
-) -> Result<Box<dyn Stream>, HttpError> {
+async fn connect(client: &HttpClient) -> Result<Box<dyn Stream>, HttpError> {
+    let target = &client.target;
     let proxy = target.options.proxy_protocol;
     let (mut stream, ends): (Box<dyn Stream>, _) = match &target.options.unix_socket {
         Some(path) => (Box::new(UnixStream::connect(path).await?), None),
         None => {
             let lookup = resolve(target::bare_host(&target.authority), target.port());
-            let addresses = timeout(resolve_timeout, lookup).await.unwrap_or_else(|_| {
+            let addresses = timeout(client.resolve_timeout, lookup).await.unwrap_or_else(|_| {
                 Err(io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"))
             });
             let addresses = addresses.map_err(HttpError::Resolve)?;
 
-            let stream = connect_any(&addresses, connect::HEAD_START).await?;
+            let limit = client.connect_timeout;
+            let connected = timeout(limit, connect_any(&addresses, connect::HEAD_START)).await;
+            let stream = connected.map_err(|_| {
+                io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}"))
+            })??;
+
             // Consecutive small writes would otherwise wait for a delayed ACK. A plain request is one write.
             if target.tls || proxy.is_some() {
                 stream.set_nodelay(true)?;

@@ -152,7 +152,7 @@ pub async fn presented_certificate(target: &HttpTarget) -> Option<CertificateVal
     let trusts_nothing =
         client_settings(Some(RootCertStore::empty()), Arc::clone(&state.certificate)).ok()?;
 
-    let stream = super::connect(target, Duration::MAX).await.ok()?;
+    let stream = super::connect(&super::HttpClient::new(target.clone())).await.ok()?;
     let _rejected = state.handshake(Arc::new(trusts_nothing), target, stream).await;
     state.certificate()
 }

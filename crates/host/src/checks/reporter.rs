@@ -1,0 +1,76 @@
+//! Passes the results of one check to the core, the status and the log.
+
+use tokio::sync::mpsc;
+use vipward_config::Check;
+use vipward_core::{CheckId, Input, Timestamp};
+
+use super::{CheckError, Excuse, FailureReasons, LastRun};
+
+/// The core has stopped, and accepts no more results.
+pub(super) struct Stopped;
+
+pub(super) struct Reporter {
+    pub(super) id: CheckId,
+    pub(super) check: Check,
+    pub(super) inputs: mpsc::Sender<Input>,
+    pub(super) reasons: FailureReasons,
+    /// Whether the last run passed; `None` before the first result.
+    pub(super) has_passed: Option<bool>,
+    /// The failure reason that the core has.
+    reported_reason: Option<String>,
+}
+
+impl Reporter {
+    pub(super) fn new(
+        id: CheckId,
+        check: Check,
+        inputs: mpsc::Sender<Input>,
+        reasons: FailureReasons,
+    ) -> Self {
+        let reporter = Self { id, check, inputs, reasons, has_passed: None, reported_reason: None };
+        reporter.set_last_run(None, None);
+        reporter
+    }
+
+    /// Records the details of a run. This must precede its result, which makes the status refer to them.
+    pub(super) async fn describe_run(
+        &mut self,
+        began: Timestamp,
+        result: &Result<(), CheckError>,
+        excuse: Option<Excuse>,
+    ) -> Result<(), Stopped> {
+        let failure = result.as_ref().err().filter(|error| !matches!(error, CheckError::Slow(_)));
+        let has_passed = failure.is_none();
+        self.reasons.set(self.id, result.as_ref().err());
+        self.set_last_run(excuse, has_passed.then_some(began));
+
+        if self.has_passed.replace(has_passed) != Some(has_passed) {
+            match failure {
+                None => tracing::info!(check = self.check.name, "the check passes"),
+                Some(error) => tracing::warn!(check = self.check.name, %error, "the check fails"),
+            }
+        }
+
+        // Peers receive the reason, so that they can explain why this node cannot take over.
+        let reason = self.reasons.get(self.id);
+        if self.reported_reason != reason {
+            let input = Input::CheckReason {
+                check: self.id,
+                reason: reason.as_deref().map(Into::into),
+                is_runnable: self.reasons.is_runnable(self.id),
+            };
+            self.send(input).await?;
+            self.reported_reason = reason;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn send(&self, input: Input) -> Result<(), Stopped> {
+        self.inputs.send(input).await.map_err(|_| Stopped)
+    }
+
+    fn set_last_run(&self, excuse: Option<Excuse>, passed_at: Option<Timestamp>) {
+        self.reasons
+            .set_last_run(self.id, LastRun { effect: self.check.effect, excuse, passed_at });
+    }
+}
