@@ -1,13 +1,13 @@
 //! Connects the daemon to the bridge of `seamless` groups.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::sync::Notify;
 use vipward_admin::api::{BridgeDocument, CheckFinding, DrainingDocument, FindingSeverity};
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
-use vipward_core::{GroupId, NodeId, Status, Timestamp};
+use vipward_core::{CheckId, GroupId, NodeId, Status, Timestamp};
 use vipward_host::Reset;
 use vipward_host::seamless::{self, BridgeContext, BridgeStatus, DrainProgress, GroupBridge};
 use vipward_transport::{Fetcher, IncomingQuery, QueryRefusal};
@@ -35,6 +35,10 @@ impl BridgeContext for DaemonBridgeContext {
 
     async fn request(&self, peer: NodeId, tunnel: Ipv4Addr, counts: bool) -> Option<Vec<u8>> {
         self.fetcher.session(peer).bridge(tunnel, counts).await.ok()
+    }
+
+    fn belongs_to_site(&self, check: CheckId, service: SocketAddr) -> bool {
+        self.handler.reasons.belongs_to_site(check, service)
     }
 
     fn count_bridged(&self, group: GroupId, connections: u64) {

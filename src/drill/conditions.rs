@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::process::Command;
 use tokio::time::timeout;
-use vipward_config::{Check, CheckKind, Config, Drills};
+use vipward_config::{Check, Config, Drills};
 use vipward_core::{CheckEffect, DrillKind};
 
 use super::report::Condition;
@@ -99,16 +99,7 @@ pub(super) async fn of_this_machine(
 
 /// Whether `check` is fatal and connects to one of `ports`.
 fn looks_at(check: &Check, ports: &[u16]) -> bool {
-    let port = match &check.kind {
-        CheckKind::Tcp { addr } => Some(addr.port()),
-        CheckKind::Http { url } => url.host().map(|_| url.port()),
-        CheckKind::Command { .. }
-        | CheckKind::AcceptQueue { .. }
-        | CheckKind::Process { .. }
-        | CheckKind::Interface { .. }
-        | CheckKind::Unit { .. } => None,
-    };
-    check.effect == CheckEffect::Fatal && port.is_some_and(|port| ports.contains(&port))
+    check.effect == CheckEffect::Fatal && check.port().is_some_and(|port| ports.contains(&port))
 }
 
 /// Checks that systemd restarts the daemon after it is killed.

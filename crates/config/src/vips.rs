@@ -63,6 +63,18 @@ impl Check {
         }
     }
 
+    /// The TCP port to which this check connects.
+    #[must_use]
+    pub fn port(&self) -> Option<u16> {
+        if let CheckKind::Http { url } = &self.kind {
+            url.host().map(|_| url.port())
+        } else if let CheckKind::Tcp { addr } = &self.kind {
+            Some(addr.port())
+        } else {
+            None
+        }
+    }
+
     /// The warning for this check if it connects to `vip`.
     #[must_use]
     pub fn vip_warning(&self, vip: IpAddr) -> String {

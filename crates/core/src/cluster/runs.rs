@@ -76,6 +76,12 @@ impl Runs {
         self.passed = has_passed.then(|| (self.passed.map_or(began, |(first, _)| first), began));
     }
 
+    /// For how long every run has failed.
+    pub(crate) fn failure_duration(&self) -> Duration {
+        let series = self.failing_since.and(self.failures_began).zip(self.episode);
+        series.map_or(Duration::ZERO, |(began, (_, latest))| latest.since(began))
+    }
+
     /// The consecutive passed runs, if the last of them used the configuration `load`.
     #[fault(NewStandbyWaits: has_clean_start = false)]
     pub(crate) fn passes(&self, now: Timestamp, load: Digest) -> Option<Passes> {

@@ -8,15 +8,20 @@ use crate::cluster::health;
 use crate::cluster::shared::Shared;
 use crate::election::group::{Group, Role};
 use crate::protocol::input::Suspicion;
-use crate::protocol::status::BridgeView;
+use crate::protocol::status::{BridgeView, EvictionScope};
 use crate::protocol::types::{NodeId, Timestamp};
 
 impl Group {
     pub(crate) fn bridge_view(&self, shared: &Shared, now: Timestamp) -> BridgeView {
         let is_master = matches!(self.role, Role::Master(_));
         let is_leaving = self.handover.as_ref().is_some_and(|it| it.is_before_resignation());
-        let is_failing = health::fatal_failure(&shared.config, &shared.checks, self.id).is_some()
-            || self.sheds_clients(shared);
+
+        let has_fatal_failure =
+            health::fatal_failure(&shared.config, &shared.checks, self.id).is_some();
+        let eviction = match has_fatal_failure {
+            true => Some(EvictionScope::AllPorts),
+            false => self.evicting_check(shared).map(EvictionScope::Site),
+        };
 
         let mut successors: Vec<NodeId> =
             shared.config.peers().filter(|node| self.accepts_connections(shared, *node)).collect();
@@ -36,9 +41,10 @@ impl Group {
             is_owner: is_master && !is_leaving && self.ownership.holds_all(),
             may_receive: is_master || !self.ownership.have_all_left(shared),
             is_willing: shared.standing.is_eligible(),
-            is_failing,
+            is_failing: has_fatal_failure || self.sheds_clients(shared),
+            eviction,
             is_partly_hung: suspicion == Some(Suspicion::SomeWorkers)
-                && !self.sheds_clients(shared),
+                && self.evicting_check(shared).is_none(),
             successors,
             substitutes,
             serving_peer,

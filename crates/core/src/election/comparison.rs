@@ -18,13 +18,17 @@ use crate::protocol::check_failure::CheckFailure;
 use crate::protocol::comparison::{CheckReport, ComparativeMove, ComparisonReport, Passes};
 use crate::protocol::config::{CheckConfig, CheckEffect};
 use crate::protocol::event::CheckState;
-use crate::protocol::types::{Digest, NodeId, Term, Timestamp};
+use crate::protocol::types::{CheckId, Digest, NodeId, Term, Timestamp};
+
+/// How long a check must fail before connections are reset. After a deploy, nginx avoids the restarted backends for its
+/// `fail_timeout`, which is 10 s by default.
+const EVICTION_DELAY: Duration = Duration::from_secs(15);
 
 /// The outcome of comparing one group's checks with the peers'.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct CheckComparison {
     /// The check that counts against this node, with its reason.
-    failure: Option<Arc<str>>,
+    failure: Option<CheckFailure>,
     /// Whether this node is the last master, and is giving up the group for no other reason.
     is_yielding: bool,
     /// The term that began with the last move, and the time until which no check may cause another.
@@ -75,7 +79,11 @@ impl Group {
 
         ComparisonReport {
             checks: checks.collect(),
-            failure: self.comparison.failure.clone(),
+            failure: self
+                .comparison
+                .failure
+                .as_ref()
+                .map(|failure| Arc::clone(&failure.description)),
             has_yielded: self.has_yielded_by_comparison(shared),
             last_move: last_move.map(|(term, _)| ComparativeMove { term, pause_left }),
         }
@@ -136,8 +144,7 @@ impl Group {
             .standbys(shared, Some(me))
             .filter_map(|peer| Some((peer, self.failure_against(shared, peer)?)))
             .collect();
-        self.comparison.failure =
-            failures.first().map(|(_, failure)| Arc::clone(&failure.description));
+        self.comparison.failure = failures.first().map(|(_, failure)| failure.clone());
 
         let decisive = failures.into_iter().find(|(peer, _)| {
             self.sheds_clients(shared)
@@ -163,6 +170,19 @@ impl Group {
         let is_paused = !self.comparison.pause_left(shared.now).is_zero()
             && self.was_elected_last(shared.config.me);
         self.comparison.failure.is_some() && !is_paused
+    }
+
+    /// The check that has failed for so long that established connections should leave too (rule: eviction).
+    #[fault(DeployEvicts: delay = Duration::ZERO)]
+    pub(super) fn evicting_check(&self, shared: &Shared) -> Option<CheckId> {
+        let failure = self.comparison.failure.as_ref().filter(|_| self.sheds_clients(shared))?;
+        let delay = EVICTION_DELAY;
+
+        let mut checks = shared.config.checks.iter().zip(&shared.checks);
+        let index = checks.position(|(config, check)| {
+            failure.includes(&config.name) && check.runs.failure_duration() >= delay
+        })?;
+        index.try_into().ok().map(CheckId)
     }
 
     /// Whether a comparative check made this node give the group to the current master, with its present files.

@@ -15,7 +15,8 @@ use crate::protocol::output::Presence;
 use crate::protocol::reference::Reference;
 use crate::protocol::timing::Timing;
 use crate::protocol::types::{
-    AddressId, BootId, Cause, Digest, GroupId, Holder, NodeId, Priority, Standing, Term, Timestamp,
+    AddressId, BootId, Cause, CheckId, Digest, GroupId, Holder, NodeId, Priority, Standing, Term,
+    Timestamp,
 };
 use crate::protocol::verdict::Verdict;
 use crate::protocol::voters::Voters;
@@ -162,8 +163,10 @@ pub struct BridgeView {
     /// Whether this node is eligible, and therefore accepts forwarded connections. A failing check does not change that:
     /// the master stops forwarding when it learns of the failure, and could have served the connections until then.
     pub is_willing: bool,
-    /// Whether a configured fatal check fails.
+    /// Whether a configured fatal check fails, or a comparative check counts against this node.
     pub is_failing: bool,
+    /// The established connections that should leave this node, if any.
+    pub eviction: Option<EvictionScope>,
     /// Whether some workers of the load balancer hang, and the fatal checks show no other failure (rule: hung worker).
     pub is_partly_hung: bool,
     /// The reachable peers that are eligible and healthy. The most recently elected master comes first, and the others
@@ -174,6 +177,15 @@ pub struct BridgeView {
     /// The most recently elected master, if it is a peer that is not known to have failed. Its load balancer and its kernel
     /// may keep serving the VIPs while its daemon is down.
     pub serving_peer: Option<NodeId>,
+}
+
+/// The connections that a failing check concerns (rule: eviction).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum EvictionScope {
+    /// All of the group's ports, because a fatal check fails.
+    AllPorts,
+    /// The HTTP listeners, and the port of this comparative check.
+    Site(CheckId),
 }
 
 /// The status of one address.

@@ -41,6 +41,7 @@ impl Bench {
             may_receive: true,
             is_willing: true,
             is_failing: false,
+            eviction: None,
             is_partly_hung: false,
             successors: vec![B, C],
             substitutes: Vec::new(),

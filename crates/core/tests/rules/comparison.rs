@@ -91,6 +91,23 @@ fn master_that_alone_fails_gives_up_the_group_and_its_clients_within_four_second
 }
 
 #[test]
+fn established_connections_leave_only_after_fifteen_seconds_of_uninterrupted_failure() {
+    let eviction = |site: &Site| site.net.status(A).unwrap().bridge.eviction;
+    let mut site = Site::new();
+    for _ in 0..2 {
+        site.steady(1, [Passed, Passed]);
+        site.steady(15, [Failed, Passed]);
+        assert_eq!((site.sheds_clients(A), eviction(&site)), (true, None));
+    }
+
+    site.steady(1, [Failed, Passed]);
+    assert_eq!(eviction(&site), Some(EvictionScope::Site(CheckId(0))));
+
+    site.steady(2, [Failed, Failed]);
+    assert_eq!(eviction(&site), None);
+}
+
+#[test]
 fn reloads_do_not_delay_the_move() {
     let mut site = Site::new();
     for release in [41, 42] {

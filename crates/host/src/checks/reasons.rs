@@ -1,10 +1,11 @@
 //! Why checks fail, and which certificates they saw. The core counts only passes and failures.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use vipward_core::{CheckEffect, CheckId, Timestamp};
-use vipward_discovery::Balancer;
+use vipward_discovery::{Balancer, Protocol};
 use vipward_manifest::Locator;
 use vipward_sys::http::CertificateValidity;
 
@@ -31,6 +32,8 @@ pub struct FailureReasons {
 pub struct LastRun {
     /// The effect of the check's failure.
     pub effect: CheckEffect,
+    /// The TCP port to which the check connects.
+    pub port: Option<u16>,
     /// Why the check counts as passing, if its runs have not shown that the service works.
     pub excuse: Option<Excuse>,
     /// When the run began, if it passed.
@@ -137,6 +140,19 @@ impl FailureReasons {
     #[must_use]
     pub fn balancer(&self) -> Option<Arc<Balancer>> {
         lock(&self.balancer).clone()
+    }
+
+    /// Whether a local service has the port of `check`, or is known to be an HTTP listener.
+    #[must_use]
+    pub fn belongs_to_site(&self, check: CheckId, service: SocketAddr) -> bool {
+        let balancer = self.balancer();
+        let is_http = balancer.iter().flat_map(|balancer| &balancer.listeners).any(|listener| {
+            listener.frontend.protocol == Protocol::Http
+                && listener.address.port() == service.port()
+                && listener.accepts(service.ip())
+        });
+
+        is_http || self.last_run(check).is_some_and(|run| run.port == Some(service.port()))
     }
 
     /// Describes the load balancer to the checks, which must not wait for its files themselves.

@@ -70,7 +70,7 @@ impl Reporter {
     }
 
     fn set_last_run(&self, excuse: Option<Excuse>, passed_at: Option<Timestamp>) {
-        self.reasons
-            .set_last_run(self.id, LastRun { effect: self.check.effect, excuse, passed_at });
+        let (effect, port) = (self.check.effect, self.check.port());
+        self.reasons.set_last_run(self.id, LastRun { effect, port, excuse, passed_at });
     }
 }

@@ -31,13 +31,13 @@ mod tests;
 mod ufw;
 mod wire;
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 pub use handle::{Handle, spawn};
 pub(crate) use routing::remove as remove_routing;
 pub(crate) use rules::TABLES;
 pub use status::{BridgeStatus, DrainProgress, GroupBridge};
-use vipward_core::{GroupId, NodeId, Status};
+use vipward_core::{CheckId, GroupId, NodeId, Status};
 
 use crate::Reset;
 
@@ -54,6 +54,8 @@ pub trait BridgeContext: Send + Sync + 'static {
         tunnel: Ipv4Addr,
         counts: bool,
     ) -> impl Future<Output = Option<Vec<u8>>> + Send;
+    /// Whether a local service is in the [scope](vipward_core::EvictionScope::Site) of a comparative check.
+    fn belongs_to_site(&self, check: CheckId, service: SocketAddr) -> bool;
     /// Counts new connections that a peer has accepted in this node's place.
     fn count_bridged(&self, group: GroupId, connections: u64);
     /// Records a completed period of bridging in the event log.

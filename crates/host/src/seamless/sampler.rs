@@ -33,8 +33,8 @@ pub(super) struct Job {
     pub(super) services: Services,
     /// Whether the master forwards connections to this node.
     pub(super) is_forwarded: bool,
-    /// Whether a check counts against this node while a different node serves new connections.
-    pub(super) is_failing: bool,
+    /// The services whose clients should leave because of a check, while a different node serves new connections.
+    pub(super) failing: Option<Services>,
     /// Whether only some workers hang.
     pub(super) is_partly_hung: bool,
     pub(super) ending: Option<Ending>,
@@ -66,7 +66,7 @@ pub(super) async fn run(
 
     loop {
         let current = jobs.borrow_and_update().clone();
-        let is_failing = current.values().any(|job| job.is_failing);
+        let is_failing = current.values().any(|job| job.failing.is_some());
         let interval = if is_failing { FAILING_INTERVAL } else { COUNT_INTERVAL };
         let started_at = clock::now();
 
@@ -97,7 +97,7 @@ impl Sampler {
         let ending = job.ending.filter(|it| self.handled != Some(*it));
         self.handled = job.ending;
         let idle = Self { handled: self.handled, ..Self::default() };
-        if !job.is_forwarded && !job.is_failing && ending.is_none() {
+        if !job.is_forwarded && job.failing.is_none() && ending.is_none() {
             return idle;
         }
 
@@ -123,12 +123,12 @@ impl Sampler {
         record: impl Fn(ResetReason, u32),
     ) -> io::Result<()> {
         let now = clock::now();
-        let listeners = if job.is_failing { sockets.listeners()? } else { Vec::new() };
+        let listeners = if job.failing.is_some() { sockets.listeners()? } else { Vec::new() };
         let ports: BTreeSet<u16> = listeners.iter().map(|it| it.local.port()).collect();
         let has_listener = |it: &Connection| ports.contains(&it.local.port());
 
         let is_client = |it: &Connection| job.services.serves(it);
-        let is_outgoing = |it: &Connection| job.is_failing && !has_listener(it);
+        let is_outgoing = |it: &Connection| job.failing.is_some() && !has_listener(it);
         let found = sockets.connections(|it| is_client(it) || is_outgoing(it))?;
         let (mut clients, outgoing): (Vec<_>, Vec<_>) = found.into_iter().partition(is_client);
         self.count = u32::try_from(clients.len()).unwrap_or(u32::MAX);
@@ -143,6 +143,8 @@ impl Sampler {
         clients.retain(clients::is_open);
         let queues = accept_queues(&listeners, &job.services);
         let waiting = self.detector.observe(now, &queues, &samples(&clients), job.is_partly_hung);
+        clients
+            .retain(|client| job.failing.as_ref().is_some_and(|services| services.serves(client)));
         record(ResetReason::Hung, reset(sockets, &clients, waiting)?);
 
         // A load balancer without a listener is stopping gracefully, and one with a hung worker still serves the others' clients.

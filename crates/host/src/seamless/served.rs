@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
-use vipward_core::{GroupId, GroupStatus, NodeId};
+use vipward_core::{EvictionScope, GroupId, GroupStatus, NodeId};
 use vipward_sys::clock;
 
 use super::clients::{self, Services};
@@ -108,10 +108,12 @@ impl<A: BridgeContext> Served<A> {
             let has_vip_clients = |peer| forwards(peer) || status.bridge.may_receive;
             let is_replaced = status.bridge.serving_peer.is_some_and(has_vip_clients);
 
+            let eviction = status.bridge.eviction.filter(|_| is_replaced || is_bridging(group.id));
+            let services = Services::of(group, layout.address);
             let job = Job {
-                services: Services::of(group, layout.address),
+                failing: eviction.map(|scope| self.in_scope(scope, services.clone())),
+                services,
                 is_forwarded: status.master.is_some_and(forwards),
-                is_failing: status.bridge.is_failing && (is_replaced || is_bridging(group.id)),
                 is_partly_hung: status.bridge.is_partly_hung,
                 ending: self.endings.get(&group.id).map(|(_, ending)| *ending),
             };
@@ -119,6 +121,13 @@ impl<A: BridgeContext> Served<A> {
         }
 
         update_if_changed(&self.jobs, jobs);
+    }
+
+    fn in_scope(&self, scope: EvictionScope, mut services: Services) -> Services {
+        if let EvictionScope::Site(check) = scope {
+            services.retain(|service| self.daemon.belongs_to_site(check, *service));
+        }
+        services
     }
 
     /// Resets the forwarded connections that `new` no longer covers, while the resets can still reach the clients.
