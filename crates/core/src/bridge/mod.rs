@@ -52,9 +52,8 @@ pub const SETTLED_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a new daemon needs to learn about its peers.
 const STARTUP_PERIOD: Duration = Duration::from_secs(3);
-/// How long after a VIP changes owner the replies to clients are sent both directly and through the tunnel, unless the
-/// move completes earlier.
-const MOVE_PERIOD: Duration = Duration::from_secs(30);
+/// The longest time that a slow cloud is expected to take to redirect a VIP's traffic.
+pub const MOVE_PERIOD: Duration = Duration::from_secs(30);
 /// How long a stopping daemon waits for client connections to close. Less than the default `restart_grace`.
 const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long the daemon waits for client connections to close when the machine shuts down. This leaves time for the rest
@@ -120,6 +119,8 @@ pub struct PeerPlan {
 struct Group {
     /// The last term, whether this node owned the VIPs in it, and since when both are unchanged.
     ownership: Option<(Term, bool, Timestamp)>,
+    /// When the cloud was last expected to deliver the VIPs' traffic to this node.
+    received_at: Option<Timestamp>,
     drains: Drains,
     /// Whether this node serves connections that the master forwards.
     is_serving: bool,
@@ -231,6 +232,7 @@ impl Bridge {
         let known = |node: &NodeId| self.peers.get(node).cloned().unwrap_or_default();
         let group = self.groups.entry(status.group).or_default();
         let unchanged_for = now.since(group.track_ownership(now, status));
+        group.received_at = view.may_receive.then_some(now).or(group.received_at);
 
         // Stop copying this node's replies to clients through peers only once the cloud has had time to redirect the
         // VIPs' traffic here (rule: reply path).
@@ -244,7 +246,7 @@ impl Bridge {
         let best = preferred_first.filter(is_usable).min_by_key(blocked_paths);
         // Serving most clients is better than refusing all of them (rule: hung worker).
         let last_resort = peers.iter().filter(|it| group.partly_hung.contains(it)).find(is_usable);
-        let next = best.or(last_resort).filter(|_| view.may_receive);
+        let next = best.or(last_resort).filter(|_| group.has_recently_received(now));
         let diverts = view.is_failing || next.is_some_and(|it| view.substitutes.contains(it));
         if diverts {
             group.activity.on_diverting(now);
@@ -269,6 +271,8 @@ impl Bridge {
 
             let next = match next {
                 None if is_starting => Action::Leave,
+                // Only a slow cloud still delivers connections here, and each of them renews the element.
+                Some(next) if next == node && !view.may_receive => Action::Leave,
                 next => Action::renew_if(next == Some(node)),
             };
             let mirror = match tunnel {
@@ -340,6 +344,11 @@ impl Bridge {
 }
 
 impl Group {
+    #[fault(SlowCloudEndsBridge = self.received_at == Some(now))]
+    fn has_recently_received(&self, now: Timestamp) -> bool {
+        self.received_at.is_some_and(|at| now.since(at) < MOVE_PERIOD)
+    }
+
     /// Returns when the election term, or this node's ownership of the VIPs, last changed.
     fn track_ownership(&mut self, now: Timestamp, status: &GroupStatus) -> Timestamp {
         let current = (status.term, status.bridge.is_owner);

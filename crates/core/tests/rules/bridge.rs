@@ -153,6 +153,14 @@ fn no_connection_is_forwarded_to_peer_without_bridge_rules_for_group() {
 }
 
 #[test]
+fn former_master_keeps_bridging_what_a_slow_cloud_still_delivers() {
+    let mut bench = Bench::settled();
+    (bench.status.bridge.is_owner, bench.status.bridge.may_receive) = (false, false);
+    assert_eq!(next(&bench.pass(29)), [Leave, Remove]);
+    assert_eq!(next(&bench.pass(1)), [Remove, Remove]);
+}
+
+#[test]
 fn standby_keeps_rules_to_tunnel_established_but_not_new_connections_to_peers() {
     let mut bench = Bench::new();
     (bench.status.bridge.is_owner, bench.status.bridge.may_receive) = (false, false);
