@@ -13,7 +13,9 @@ use vipward_admin::api::ProbeDocument;
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Config, VipProbe};
-use vipward_core::{AddressId, AlarmName, GroupId, Input, NodeId, RoleName, Status, Timestamp};
+use vipward_core::{
+    AddressId, AlarmName, GroupId, GroupStatus, Input, NodeId, RoleName, Status, Timestamp,
+};
 use vipward_host::kernel::real_server_vips;
 use vipward_host::lvs::LvsStatus;
 use vipward_host::probe::{self, Outage, Outcome, ProbeState, Tracker};
@@ -126,6 +128,16 @@ impl VipProbes {
 
         let probing = probe::run(&group.settings, can_probe, intercepted, |sample| {
             let now = sample.ended;
+            if let Some(current) = group_status(group, status.borrow().as_ref())
+                && current.role != RoleName::None
+                && current.bridge.may_receive
+            {
+                tracker.on_receiving(
+                    now,
+                    matches!(current.role, RoleName::Master | RoleName::Holding),
+                );
+            }
+
             recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
             if let Some(outage) = tracker.record(sample)
                 && recorded.len() < MAX_RECORDS_PER_MINUTE
@@ -189,9 +201,13 @@ impl VipProbes {
     }
 }
 
+fn group_status<'a>(probe: &GroupProbe, status: Option<&'a Status>) -> Option<&'a GroupStatus> {
+    status?.groups.iter().find(|group| group.group == probe.id)
+}
+
 /// Why a request from this node would not show what clients see.
 fn obstacle(probe: &GroupProbe, status: Option<&Status>) -> Option<&'static str> {
-    let group = status.and_then(|status| status.groups.iter().find(|it| it.group == probe.id));
+    let group = group_status(probe, status);
     let Some((status, group)) = status.zip(group) else { return Some("the probe is starting") };
     let mut waiting = status.pending.iter().filter(|it| it.group == probe.id);
     let is_pending = waiting.any(|it| it.address == probe.address || group.addresses.is_empty());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use vipward_core::Timestamp;
+use vipward_core::bridge::MOVE_PERIOD;
 
 use super::{Outcome, Sample};
 
@@ -36,8 +37,10 @@ pub struct Outage {
 pub struct Tracker {
     alarm_after: Duration,
     state: ProbeState,
-    /// Whether any request has had a response, which proves that this node has a path to the VIP.
+    /// Whether a response has proved that this node, in its current role, has a path to the VIP.
     has_path: bool,
+    /// A request that started until then may have depended on this node having the VIP.
+    had_vip_until: Option<Timestamp>,
     /// When the last successful request started, unless the probe has been interrupted since.
     served_at: Option<Timestamp>,
     failures: Option<Failures>,
@@ -66,6 +69,7 @@ impl Tracker {
             alarm_after,
             state,
             has_path: false,
+            had_vip_until: None,
             served_at: None,
             failures: None,
             unanswered: None,
@@ -93,15 +97,27 @@ impl Tracker {
             || self.local.is_some_and(|(first, last)| last.since(first) >= MAX_LOCAL_PERIOD)
     }
 
+    /// Records that the cloud may deliver the VIP's traffic to this node, as its master or because of a move. An Elastic
+    /// IP then also provides the node's internet access, which can end with it.
+    pub fn on_receiving(&mut self, now: Timestamp, is_master: bool) {
+        // A slow cloud takes longer than `propagation_delay`.
+        let until = if is_master { now + MOVE_PERIOD } else { now };
+        self.had_vip_until = self.had_vip_until.max(Some(until));
+        self.has_path &= !is_master;
+    }
+
     /// Records the next request. Returns the outage that it ends, if the probe saw both ends of it.
     pub fn record(&mut self, Sample { sent, ended, outcome }: Sample) -> Option<Outage> {
         let first_unanswered = self.unanswered.take().map_or(sent, |(first, _)| first);
         let first_local = self.local.map_or(sent, |(first, _)| first);
         self.local = matches!(outcome, Outcome::Local(_)).then_some((first_local, sent));
 
+        let has_response = matches!(outcome, Outcome::Served | Outcome::Failed(_));
+        self.has_path |= has_response && self.had_vip_until.is_none_or(|until| sent > until);
+
         match outcome {
             Outcome::Served => {
-                (self.state, self.has_path) = (ProbeState::Passing, true);
+                self.state = ProbeState::Passing;
                 let (before, failures) = (self.served_at.replace(sent), self.failures.take());
                 return before.zip(failures).map(|(before, failures)| Outage {
                     at_least: failures.last.since(failures.first),
@@ -110,7 +126,8 @@ impl Tracker {
                 });
             }
             Outcome::Unanswered(reason) if !self.has_path => {
-                let reason = format!("this node has never reached the VIP ({reason})");
+                let reason =
+                    format!("this node has never reached the VIP in its current role ({reason})");
                 self.inconclusive((first_unanswered, sent), reason);
             }
             Outcome::Failed(reason) | Outcome::Unanswered(reason) => self.fail(sent, reason),
@@ -130,7 +147,7 @@ impl Tracker {
         if sent.since(failures.first) >= self.alarm_after {
             failures.alarm.get_or_insert_with(|| reason.clone());
         }
-        (self.state, self.has_path) = (ProbeState::Failing(reason), true);
+        self.state = ProbeState::Failing(reason);
     }
 
     /// A brief local problem does not end a run of failures, so it cannot suppress the alarm.
@@ -148,12 +165,12 @@ mod tests {
     use super::*;
 
     /// One request per second, each taking 10 ms: served (`+`), failed (`-`), unanswered (`.`), not sent (`!`),
-    /// local (`L`) or skipped (`?`).
+    /// local (`L`) or skipped (`?`). It is also skipped on the master (`M`), and served while the VIP is leaving (`>`).
     fn track(history: &str) -> (Tracker, Vec<Outage>) {
         let mut tracker = Tracker::new(Duration::from_secs(3));
         let outages = (0_u64..).zip(history.chars()).filter_map(|(second, symbol)| {
             let outcome = match symbol {
-                '+' => Outcome::Served,
+                '+' | '>' => Outcome::Served,
                 '-' => Outcome::Failed(second.to_string()),
                 '.' => Outcome::Unanswered(second.to_string()),
                 '!' => Outcome::NotSent(second.to_string()),
@@ -161,6 +178,9 @@ mod tests {
                 _ => Outcome::Skipped(second.to_string()),
             };
             let sent = Timestamp::from_nanos(second * 1_000_000_000);
+            if matches!(symbol, 'M' | '>') {
+                tracker.on_receiving(sent, symbol == 'M');
+            }
             tracker.record(Sample { sent, ended: sent + Duration::from_millis(10), outcome })
         });
         let outages = outages.collect();
@@ -190,6 +210,20 @@ mod tests {
         let (tracker, _) = track("........");
         assert!(matches!(tracker.state(), ProbeState::Unknown(_)) && tracker.alarm().is_none());
         assert!(matches!(track("..+?.").0.state(), ProbeState::Failing(_)));
+    }
+
+    #[test]
+    fn a_response_proves_no_path_if_this_node_may_have_had_the_vip() {
+        for (before, pages) in [
+            ("+M".to_owned(), false),
+            (">>>".to_owned(), false),
+            ("M>>>>>+++".to_owned(), false),
+            ("+>".to_owned(), true),
+            (">>>+".to_owned(), true),
+            ("M".to_owned() + &"+".repeat(31), true),
+        ] {
+            assert_eq!(track(&format!("{before}.....")).0.alarm().is_some(), pages, "{before}");
+        }
     }
 
     #[test]
