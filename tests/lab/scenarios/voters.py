@@ -92,7 +92,6 @@ def all_restarted(lab, holder):
     return f"{master} leads again"
 
 
-# Alone, because a starting daemon waits only a second for its first read of the owner, and then claims the address without it.
-scenario(15, "all restarted at once: the holder leads again", metadata=True, alone=True)(lambda lab: all_restarted(lab, "lb-a"))
-scenario(15, "all restarted at once, lower priority holds", alone=True)(lambda lab: all_restarted(lab, "lb-b"))
-scenario(15, "all restarted, lower priority holds, no ids", metadata=True, alone=True)(lambda lab: all_restarted(lab, "lb-b"))
+scenario(15, "all restarted at once: the holder leads again", metadata=True)(lambda lab: all_restarted(lab, "lb-a"))
+scenario(15, "all restarted at once, lower priority holds")(lambda lab: all_restarted(lab, "lb-b"))
+scenario(15, "all restarted, lower priority holds, no ids", metadata=True)(lambda lab: all_restarted(lab, "lb-b"))

@@ -221,6 +221,12 @@ impl Ownership {
         self.readers.iter().any(Reader::is_retrying) || self.addresses.values().all(observed)
     }
 
+    /// Whether the first read of a cloud VIP's owner has neither succeeded nor failed yet.
+    pub(crate) fn awaits_first_read(&self) -> bool {
+        let is_unread = |address: &Address| !address.is_announced() && address.observed.is_none();
+        !self.was_read() && self.addresses.values().any(is_unread)
+    }
+
     /// Summarizes the owners that the cloud last reported. `ours` returns whether an owner belongs to the new cluster.
     pub(crate) fn observed_ownership(&self, ours: impl Fn(&Holder) -> bool) -> ObservedOwnership {
         let mut unread = false;

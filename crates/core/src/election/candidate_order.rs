@@ -26,7 +26,7 @@ use crate::protocol::types::{Cause, NodeId, Priority, Standing, Timestamp};
 /// starts an election.
 pub(crate) const DAMPED_TIMEOUT_FACTOR: u32 = 10;
 /// How long a node that starts without a master waits for the cloud API to report who owns the VIPs, and for that owner
-/// to become reachable.
+/// to become reachable, if a failover may be needed.
 const STARTUP_OWNER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a standby waits for before it starts an election.
@@ -195,6 +195,25 @@ impl Group {
         }
     }
 
+    /// The extra time that a starting node allows for the first reads of the VIPs' owner, its own and its peers'.
+    /// `is_pending` tells whether one is known to be unfinished.
+    ///
+    /// The node waits only while every other load balancer could serve, so that no failover is delayed.
+    #[fault(SlowReadMovesVip = Duration::ZERO)]
+    #[fault(FailoverAwaitsRead: can_all_serve = true)]
+    fn read_allowance(&self, shared: &Shared, is_pending: bool) -> Duration {
+        let mut peers = self.standbys(shared, Some(shared.config.me));
+        let can_all_serve = peers.all(|peer| self.ineligibility(shared, peer).is_none());
+        let limit = shared.config.call_timeout;
+
+        match (can_all_serve, is_pending) {
+            (false, _) => Duration::ZERO,
+            (true, true) => limit,
+            // An owner without a configured cloud identity is known only from its own read, which may be slower.
+            (true, false) => shared.call_took.unwrap_or_default().min(limit) * 2,
+        }
+    }
+
     /// The number of reachable peers that outrank this node, excluding `without`.
     pub(crate) fn position(
         &self,
@@ -339,10 +358,15 @@ impl Group {
                 // The VIPs' owner goes first even if its daemon started later and is still waiting for the cloud API.
                 StartupOwner::Peer { since, knows } => {
                     from = from.max(since);
-                    interval + skew(None) + if knows { Duration::ZERO } else { owner_timeout }
+                    let timeout = if knows { Duration::ZERO } else { owner_timeout };
+                    interval + skew(None) + timeout + self.read_allowance(shared, !knows)
                 }
                 // The VIPs' owner may become known or reachable shortly, because daemons do not start simultaneously.
-                StartupOwner::Unread | StartupOwner::Unreachable => skew(None) + owner_timeout,
+                StartupOwner::Unread | StartupOwner::Unreachable => {
+                    skew(None)
+                        + owner_timeout
+                        + self.read_allowance(shared, self.ownership.awaits_first_read())
+                }
             },
             CandidateDelay::AfterSuccessor { former } if self.is_fit_to_resume(shared, former) => {
                 skew(lost)

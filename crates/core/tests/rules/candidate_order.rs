@@ -282,17 +282,17 @@ fn preferred_node_waits_briefly_for_vip_owner_at_startup() {
 
 #[test]
 fn first_election_waits_for_peer_to_learn_from_cloud_that_it_owns_vip() {
-    // Only lb-a has learned from the cloud that lb-b owns the VIP. lb-b may wait two heartbeat intervals for its own
-    // cloud API read.
+    // Only lb-a has learned from the cloud that lb-b owns the VIP. lb-b has two heartbeat intervals and `call_timeout`
+    // for its own cloud API read.
     let mut rig = Rig::new(config(A));
     rig.held = held_by("assoc-b", B);
-    while rig.now < at(3_000) + H * 3 {
+    while rig.now < at(3_000) + config(A).call_timeout + H * 3 {
         rig.beat(B, Beat::idle());
         rig.beat(W, Beat::idle());
         assert_eq!(requests(&rig.pass(H / 2)), []);
     }
     run_until_election(&mut rig);
-    assert!(rig.now <= at(3_000) + H * 4);
+    assert!(rig.now <= at(3_000) + config(A).call_timeout + H * 4);
 }
 
 #[test]

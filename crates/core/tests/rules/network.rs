@@ -66,6 +66,8 @@ pub(crate) struct Net {
     pub(crate) claims: Vec<CloudCall>,
     /// The duration of a mutating cloud call.
     pub(crate) write_time: Duration,
+    /// The duration of a cloud API read on the nodes on which it is slow.
+    pub(crate) read_times: BTreeMap<NodeId, Duration>,
     /// Nodes whose cloud calls all have the given outcome.
     pub(crate) failing: BTreeMap<NodeId, CallOutcome>,
     /// Pairs of node and VIP for which the mock cloud denies the node's calls to move the VIP.
@@ -128,6 +130,7 @@ impl Net {
             denies: false,
             claims: Vec::new(),
             write_time: CALL,
+            read_times: BTreeMap::new(),
             failing: BTreeMap::new(),
             refused: BTreeSet::new(),
             reads_fail: false,
@@ -328,7 +331,9 @@ impl Net {
             Output::Permit { permit, .. } => self.permits.push((self.now, id, permit)),
             Output::Call(call) => {
                 self.claims.extend(call.operation.mutates().map(|_| call.clone()));
-                let time = if call.operation.mutates().is_some() { self.write_time } else { CALL };
+                let read_time = self.read_times.get(&id).copied().unwrap_or(CALL);
+                let time =
+                    if call.operation.mutates().is_some() { self.write_time } else { read_time };
                 self.schedule(time, Event::Call { of: id, incarnation, call });
             }
             Output::Persist(_) if self.unwritable.contains(&id) => {

@@ -219,10 +219,10 @@ fn first_election_after_start_waits_briefly_for_cloud_api_to_report_vip_owner() 
             rig.beat(W, Beat::idle());
         }
     };
-    quiet(&mut rig, at(0) + LEASE + H);
+    quiet(&mut rig, at(0) + config(A).call_timeout + LEASE + H);
     assert_eq!(rig.role(), RoleName::Backup);
     // The node eventually starts an election even if the cloud API read never completes.
-    quiet(&mut rig, at(0) + LEASE + H * 3);
+    quiet(&mut rig, at(0) + config(A).call_timeout + LEASE + H * 3);
     assert_eq!(rig.role(), RoleName::Candidate);
 }
 
