@@ -35,13 +35,14 @@ impl Node {
         let mut clearance =
             if departing.is_empty() { finding.clearance() } else { Clearance::AwaitsMaster };
 
-        if let Some(outage) = finding.served_by().and_then(|holder| self.site_outage(group, holder))
-        {
-            finding = Finding::Down(outage);
-            clearance = clearance.max(finding.clearance());
-        }
+        let outage = finding.served_by().and_then(|holder| self.site_outage(group, holder));
+        let cause = outage.map(|outage| std::mem::replace(&mut finding, Finding::Down(outage)));
+        clearance = clearance.max(finding.clearance());
 
-        let mut advice = self.advice(group, &finding, &able, now);
+        let cause = cause.filter(explains_failed_requests);
+        let mut advice = self.advice(group, cause.as_ref().unwrap_or(&finding), &able, now);
+        advice.safe.take_if(|_| cause.is_some());
+
         let mut required = Vec::new();
         if let Some(holder) = finding.served_by().filter(|_| clearance != Clearance::Granted) {
             required = self.required_nodes(group, holder, &departing);
@@ -67,14 +68,15 @@ impl Node {
 
     /// The outage that requests for the site show, although `holder` is otherwise able to serve.
     fn site_outage(&self, group: &Group, holder: NodeId) -> Option<Outage> {
-        if self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
-            || holder == self.shared.config.me && self.all_peer_probes_fail(group)
-        {
-            return Some(Outage::ProbeFails { holder });
+        // A failing check locates the fault, whereas the probe shows only its symptom.
+        let checks = group.comparison_of(&self.shared, holder).checks;
+        if checks.iter().any(|check| check.is_failing) {
+            return Some(Outage::SiteFails { holder });
         }
 
-        let checks = group.comparison_of(&self.shared, holder).checks;
-        checks.iter().any(|check| check.is_failing).then_some(Outage::SiteFails { holder })
+        let probe_fails = self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
+            || holder == self.shared.config.me && self.all_peer_probes_fail(group);
+        probe_fails.then_some(Outage::ProbeFails { holder })
     }
 
     /// Whether every reachable peer that can probe reports `vip-unreachable`. The master cannot probe its own VIP.
@@ -455,4 +457,15 @@ impl Node {
         let alarms = self.shared.alarms.iter().filter(move |(name, _)| failing(name));
         alarms.map(|(_, (_, message))| Arc::clone(message))
     }
+}
+
+/// Whether the finding is a fault that makes requests fail. Its advice then replaces that for the mere symptom.
+fn explains_failed_requests(finding: &Finding) -> bool {
+    matches!(
+        finding,
+        Finding::AtRisk {
+            risk: Risk::StalledWorkers | Risk::TooFewServers | Risk::ExpiredCertificate { .. },
+            ..
+        }
+    )
 }

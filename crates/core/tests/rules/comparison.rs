@@ -184,6 +184,27 @@ fn every_node_reports_a_shared_failure_as_down_while_it_lasts() {
 }
 
 #[test]
+fn failing_probe_does_not_hide_a_known_cause() {
+    let mut shared_failure = Site::new();
+    shared_failure.steady(4, [Failed, Failed]);
+
+    for (mut site, cause) in
+        [(shared_failure, "no standby passes"), (with_expired(&["www.crt"], &[]), "www.crt")]
+    {
+        for node in [B, W] {
+            let with = AlarmName::VipUnreachable(GroupId(0));
+            site.net.input(node, Input::Problems { with, problems: vec!["fails".into()] });
+        }
+        site.net.run(millis(500));
+
+        for verdict in [A, B, W].map(|node| verdict(&site.net, node)) {
+            assert_eq!(verdict.finding.level(), Level::Down);
+            assert!(verdict.why.concat().contains(cause), "{verdict:?}");
+        }
+    }
+}
+
+#[test]
 fn lasting_random_errors_of_a_shared_backend_move_nothing() {
     let (mut site, mut random) = (Site::new(), Random::new(1));
     site.run(1_800, |_, _, _| fails_if(random.below(100) < 30));

@@ -53,6 +53,39 @@ impl Node {
         }
     }
 
+    /// Adds advice for a master whose comparative check fails without counting against it.
+    pub(super) fn on_site_failure(&self, group: &Group, master: NodeId, advice: &mut Advice) {
+        let shared = &self.shared;
+        let name = shared.config.name(master);
+        advice
+            .add_remedy(format!("check the backends, and the load balancer's error log on {name}"));
+
+        for check in
+            group.comparison_of(shared, master).checks.iter().filter(|check| check.is_failing)
+        {
+            let passes = |node: &NodeId| {
+                let reports = group.comparison_of(shared, *node).checks;
+                reports.iter().any(|report| {
+                    report.name == check.name && report.is_passing && report.passes.is_some()
+                })
+            };
+            let Some(standby) = group.standbys(shared, Some(master)).find(passes) else {
+                advice.add_cause(format!("check {} fails, and no standby passes it", check.name));
+                continue;
+            };
+
+            advice.add_cause(format!(
+                "check {} fails on {name}; {} passes it, but might not serve the clients any better",
+                check.name,
+                shared.config.name(standby)
+            ));
+            advice.add_remedy(format!(
+                "if only {name} cannot reach the backends: `sudo vipward switchover {}`",
+                self.group_name(group)
+            ));
+        }
+    }
+
     /// Names a change that clients no longer get, because a comparative check moved the group to a node without it.
     pub(super) fn on_reverted_change(&self, group: &Group, advice: &mut Advice) {
         let shared = &self.shared;

@@ -364,17 +364,7 @@ impl Node {
                 self.on_errors(group, *holder, advice);
                 self.on_unable(able, Some(*holder), advice);
             }
-            Outage::SiteFails { holder } => {
-                let checks = group.comparison_of(&self.shared, *holder).checks;
-                advice.why.extend(checks.iter().filter(|check| check.is_failing).map(|check| {
-                    format!("check {} fails, and no standby has passed it reliably", check.name)
-                        .into()
-                }));
-                advice.add_remedy(format!(
-                    "check the backends, and the load balancer's error log on {}",
-                    name(holder)
-                ));
-            }
+            Outage::SiteFails { holder } => self.on_site_failure(group, *holder, advice),
             Outage::NotForwarding { holder } => {
                 let own =
                     self.shared.forwarding(group.id).filter(|_| *holder == self.shared.config.me);
