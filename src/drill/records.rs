@@ -10,7 +10,6 @@ use vipward_core::{DrillKind, DrillVerdict, Severity};
 use super::alerts::Alerts;
 use super::probe::ProbeResults;
 use super::report::{GroupMove, NodeAlarm, STAGES, TimelineEvent};
-use super::verdict;
 
 fn parse(journal: &str) -> impl Iterator<Item = Value> {
     journal.lines().filter_map(|line| serde_json::from_str(line).ok())
@@ -111,7 +110,7 @@ impl DrillLog {
     /// The alarms that any node raised and that the fault does not explain.
     pub(super) fn unexpected_alarms(&self, kind: DrillKind) -> Vec<NodeAlarm> {
         let raised = self.events("alarm-raised").filter(|record| needs_action(record)).map(alarm);
-        let unexpected = raised.filter(|alarm| !verdict::is_expected_alarm(kind, &alarm.name));
+        let unexpected = raised.filter(|alarm| !kind.expects_alarm(&alarm.name));
         unexpected.collect::<BTreeSet<_>>().into_iter().collect()
     }
 

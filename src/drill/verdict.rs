@@ -26,29 +26,6 @@ pub(super) fn expected(kind: DrillKind, groups: usize, alerts: &[String]) -> Exp
     Expected { moves, cause, alerts: alerts.to_vec() }
 }
 
-/// Whether the fault itself can raise this alarm in a healthy cluster. The alarm must still clear afterwards.
-///
-/// EXEMPTION: Drills. The alarm `lvs-too-few` is allowed during a `silence` drill. Reason: The drill's fault also
-/// blocks the target node's checks of its real servers.
-pub(super) fn is_expected_alarm(kind: DrillKind, alarm: &str) -> bool {
-    use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence, Switchover};
-    let causes: &[DrillKind] = match alarm {
-        "redundancy-lost" | "no-standby" => &[Crash, Silence, Balancer, Link, Api],
-        "link-down" | "no-majority" | "no-candidate" | "lvs" | "seamless" => {
-            &[Crash, Silence, Link]
-        }
-        // `max_outage` limits the outage that these alarms report.
-        "not-serving" | "vip-unreachable" | "probe-unanswered" => {
-            &[Switchover, Crash, Silence, Balancer]
-        }
-        "preflight" => &[Silence, Api],
-        "lvs-too-few" => &[Silence],
-        "declining" | "capacity" => &[Silence, Balancer, Busy],
-        _ => &[],
-    };
-    causes.contains(&kind)
-}
-
 /// Checks the requests before the fault, none of which may have failed.
 pub(super) fn check_baseline(baseline: &ProbeResults) -> Result<String, String> {
     match (baseline.due, baseline.lost) {

@@ -84,6 +84,13 @@ impl Config {
             moves_per_hour: self.limits.moves_per_hour,
             repairs: self.limits.repairs,
             drills: self.drills.as_ref().map(|drills| drills.settle_time),
+            alerting_drills: self
+                .drills
+                .iter()
+                .flat_map(|drills| &drills.alerts)
+                .filter(|(_, alerts)| !alerts.is_empty())
+                .map(|(kind, _)| *kind)
+                .collect(),
         })
     }
 

@@ -59,6 +59,7 @@ fn config(me: u8) -> Arc<Config> {
         claim: ClaimMode::Fast,
         moves_per_hour: 12,
         drills: None,
+        alerting_drills: Vec::new(),
         repairs: 3,
     })
 }

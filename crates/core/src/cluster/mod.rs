@@ -10,6 +10,7 @@ pub(crate) mod commands;
 pub(crate) mod config_class;
 pub(crate) mod consistency;
 pub(crate) mod degradation;
+mod drill_pages;
 pub(crate) mod electorate;
 pub(crate) mod health;
 pub(crate) mod join;

@@ -148,7 +148,9 @@ impl Node {
             Finding::Down(Outage::Failing { holder, .. } | Outage::NotConfigured { holder }) if *holder == me
         );
         if owner && (failing || group.is_refused_by_kernel(shared)) {
-            problems.not_serving = Some((self.verdict_message(group, now), shared.lease() * 2));
+            let is_drilled = shared.is_expected_in_drill(AlarmName::NotServing(group.id));
+            let delay = if is_drilled { OUTAGE_ALARM_DELAY } else { shared.lease() * 2 };
+            problems.not_serving = Some((self.verdict_message(group, now), delay));
         } else if let Finding::Down(outage) = &finding {
             // Every node times the outage, so that a change of master does not reset the alarm's delay. Only the
             // affected node raises the alarm, and only if it has no other paging alarm for the group.
@@ -180,7 +182,9 @@ impl Node {
                     }
                     Some(_) | None => is_planned(it.node),
                 });
-            let severity = if planned { Severity::Ticket } else { Severity::Page };
+            let is_drilled =
+                shared.is_expected_in_drill(AlarmName::NoStandby(group.id, Severity::Page));
+            let severity = if planned || is_drilled { Severity::Ticket } else { Severity::Page };
             problems.no_standby = Some((self.verdict_message(group, now), severity));
         }
 

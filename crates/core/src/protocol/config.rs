@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::protocol::address_kind::{AddressKind, Fencing};
 use crate::protocol::arbiter::ArbiterConfig;
 use crate::protocol::assignment::Assignment;
+use crate::protocol::drill::DrillKind;
 use crate::protocol::timing::Timing;
 use crate::protocol::types::{AddressId, CheckId, Digest, GroupId, NameRank, NodeId, Priority};
 use crate::protocol::voters::Voters;
@@ -62,6 +63,8 @@ pub struct Config {
     /// The minimum time between a group's last change of master and the start of a drill; `None` if drills are
     /// disabled.
     pub drills: Option<Duration>,
+    /// The kinds of drill that test the alerts, and therefore page like a real failure.
+    pub alerting_drills: Vec<DrillKind>,
 }
 
 impl Config {

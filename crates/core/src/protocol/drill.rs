@@ -47,6 +47,30 @@ impl DrillKind {
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.as_str() == name)
     }
+
+    /// Whether the fault itself can raise this alarm in a healthy cluster. The alarm must still clear afterwards.
+    ///
+    /// EXEMPTION: Drills. The alarm `lvs-too-few` is allowed during a `silence` drill. Reason: The drill's fault also
+    /// blocks the target node's checks of its real servers.
+    #[must_use]
+    pub fn expects_alarm(self, alarm: &str) -> bool {
+        use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence, Switchover};
+        let causes: &[Self] = match alarm {
+            "redundancy-lost" | "no-standby" => &[Crash, Silence, Balancer, Link, Api],
+            "link-down" | "no-majority" | "no-candidate" | "lvs" | "seamless" => {
+                &[Crash, Silence, Link]
+            }
+            // `max_outage` limits the outage that these alarms report.
+            "not-serving" | "vip-unreachable" | "probe-unanswered" => {
+                &[Switchover, Crash, Silence, Balancer]
+            }
+            "preflight" => &[Silence, Api],
+            "lvs-too-few" => &[Silence],
+            "declining" | "capacity" => &[Silence, Balancer, Busy],
+            _ => &[],
+        };
+        causes.contains(&self)
+    }
 }
 
 /// A failover test in which one fault is deliberately injected on one node.

@@ -49,6 +49,7 @@ pub(crate) fn config(me: NodeId) -> Config {
         throttle: Throttle::EC2,
         moves_per_hour: 12,
         drills: Some(Duration::from_secs(3_600)),
+        alerting_drills: Vec::new(),
         repairs: 3,
     }
 }

@@ -211,3 +211,61 @@ fn drill_is_refused_during_switchover() {
     net.input(A, Input::Drill { id: OperatorId(9), to: A, order });
     assert!(refusal(net.command_results.pop().unwrap()).contains("switchover"));
 }
+
+/// Opens a `silence` drill, and cuts the master off for a minute.
+fn silenced(alerting_drills: &[DrillKind]) -> Net {
+    let mut net = Net::new([A, B, W].map(|node| {
+        with(config(node), |config| config.alerting_drills = alerting_drills.to_vec())
+    }));
+    net.run(HOUR * 2);
+    net.clear_history();
+
+    for to in [A, B, W] {
+        let drill = Drill { kind: DrillKind::Silence, ..drill(1) };
+        assert_eq!(drill_step(&mut net, A, to, DrillStep::Open, drill), Ok(Done::Accepted));
+    }
+    net.isolate(A);
+    net.input(A, Input::Problems { with: AlarmName::LvsTooFew, problems: vec!["none".into()] });
+    net.run(Duration::from_secs(60));
+    net
+}
+
+fn pages(net: &Net) -> String {
+    let raised = net.journal.iter().filter_map(|(_, _, event)| {
+        let EventKind::AlarmRaised { name, .. } = event.kind else { return None };
+        (name.severity() == Severity::Page).then(|| name.as_str())
+    });
+    raised.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn drill_from_which_the_cluster_recovers_pages_nobody() {
+    let mut net = silenced(&[DrillKind::Crash]);
+    net.heal();
+    net.input(A, Input::Problems { with: AlarmName::LvsTooFew, problems: Vec::new() });
+    net.run(HOUR);
+    assert_eq!(pages(&net), "");
+}
+
+#[test]
+fn drill_pages_if_it_tests_the_alerts_or_its_fault_outlasts_it() {
+    let mut expired = silenced(&[]);
+    expired.run(Duration::from_secs(300));
+
+    for net in [silenced(&[DrillKind::Silence]), expired] {
+        assert_names(&pages(&net), &["no-standby", "no-majority", "lvs-too-few"]);
+    }
+}
+
+#[test]
+fn lasting_outage_pages_during_a_drill() {
+    let mut net = silenced(&[]);
+    net.input(
+        W,
+        Input::Problems {
+            with: AlarmName::VipUnreachable(WEB),
+            problems: vec!["status 502".into()],
+        },
+    );
+    assert_eq!(pages(&net), "vip-unreachable");
+}

@@ -1,0 +1,34 @@
+//! Keeps the expected effects of a drill from paging anyone (rule: drill).
+
+use std::time::Duration;
+
+use vipward_faults::fault;
+
+use crate::cluster::shared::{Cx, Shared};
+use crate::protocol::alarm::{AlarmName, Severity};
+
+impl Shared {
+    /// Whether a running drill explains the alarm, and is not meant to test the alerts.
+    #[fault(DrillPages = false)]
+    pub(crate) fn is_expected_in_drill(&self, name: AlarmName) -> bool {
+        self.drill.is_some_and(|(drill, _)| {
+            drill.kind.expects_alarm(name.as_str())
+                && !self.config.alerting_drills.contains(&drill.kind)
+        })
+    }
+
+    /// Whether the alarm must wait for the end of the drill. A lasting outage of the clients never waits.
+    pub(super) fn withholds(&self, name: AlarmName) -> bool {
+        let is_outage = matches!(name, AlarmName::NotServing(_) | AlarmName::VipUnreachable(_));
+        name.severity() == Severity::Page && !is_outage && self.is_expected_in_drill(name)
+    }
+}
+
+impl Cx<'_> {
+    /// Raises the alarms that have outlasted a drill.
+    pub(crate) fn raise_withheld_alarms(&mut self) {
+        for (name, message) in std::mem::take(&mut self.shared.withheld_alarms) {
+            self.alarm_with_severity(name, Duration::ZERO, Some(message));
+        }
+    }
+}
