@@ -99,7 +99,7 @@ pub async fn run(
             &client.journals(Some(&since)).await.unwrap_or_default(),
             options.kind,
         ) {
-            return Ok(DrillOutcome::Idle("the cluster ran this drill within the last hour"));
+            return Ok(DrillOutcome::Idle("the cluster started this drill within the last hour"));
         }
     }
 

@@ -19,13 +19,14 @@ fn text(record: &Value, key: &str) -> String {
     record[key].as_str().unwrap_or_default().to_owned()
 }
 
-/// Whether `journal` records a drill of this kind on any node, other than a refused one.
+/// Whether `journal` records a running or finished drill of this kind on any node, other than a refused one.
 pub(super) fn has_drill(journal: &str, kind: DrillKind) -> bool {
-    parse(journal).any(|record| {
-        record["event"] == "drill-finished"
-            && record["fault"] == kind.as_str()
-            && record["verdict"] != DrillVerdict::Refused.as_str()
-    })
+    let mut is_refused: BTreeMap<String, bool> = BTreeMap::new();
+    for record in parse(journal).filter(|record| record["fault"] == kind.as_str()) {
+        *is_refused.entry(text(&record, "drill")).or_default() |=
+            record["verdict"] == DrillVerdict::Refused.as_str();
+    }
+    is_refused.values().any(|is_refused| !is_refused)
 }
 
 /// Whether the last move of each group is verified.
@@ -184,9 +185,17 @@ mod tests {
     }
 
     #[test]
+    fn a_running_drill_counts_unless_it_is_refused_later() {
+        let started = json!({"event": "drill-started", "drill": "x", "fault": "crash"});
+        let refused = json!({"event": "drill-finished", "drill": "x", "fault": "crash", "verdict": "refused"});
+        assert!(has_drill(&started.to_string(), DrillKind::Crash));
+        assert!(!has_drill(&format!("{started}\n{refused}"), DrillKind::Crash));
+    }
+
+    #[test]
     fn a_refused_drill_does_not_count_as_run() {
         let line = |verdict: &str| {
-            json!({"event": "drill-finished", "fault": "crash", "verdict": verdict}).to_string()
+            json!({"event": "drill-finished", "drill": verdict, "fault": "crash", "verdict": verdict}).to_string()
         };
         assert!(!has_drill(&line("refused"), DrillKind::Crash));
         let both = line("refused") + "\n" + &line("failed") + "\n";
