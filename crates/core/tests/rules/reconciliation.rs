@@ -5,6 +5,8 @@ use std::time::Duration;
 use vipward_core::*;
 
 use crate::fixture::*;
+use crate::handover::switchover;
+use crate::network::Net;
 use crate::outputs::*;
 use crate::ownership::until_call;
 use crate::starting_states::*;
@@ -387,6 +389,22 @@ fn vip_taken_from_master_every_ten_minutes_raises_alarm_until_one_quiet_hour() {
     // The alarm ends after an hour in which the VIP was not taken.
     rig.pass(Duration::from_secs(3_600));
     assert_eq!(reported(&rig), None);
+}
+
+#[test]
+fn alarm_for_a_taken_vip_does_not_return_with_the_master_role() {
+    let mut net = Net::settled();
+    for association in ["assoc-first", "assoc-second"] {
+        net.held = held_by(association, B);
+        net.run(Duration::from_secs(300));
+    }
+    assert_eq!(net.alarms(A), [AlarmName::AddressTaken(WEB, EIP)]);
+
+    for to in [B, A] {
+        net.input(A, switchover(Some(to), false));
+        net.run(Duration::from_secs(300));
+        assert_eq!((net.masters(), net.alarms(A)), (vec![to], vec![]));
+    }
 }
 
 #[test]

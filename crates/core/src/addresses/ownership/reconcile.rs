@@ -351,10 +351,9 @@ impl Address {
     /// The alarm message for an address that is repeatedly taken away, but too rarely to reach the per-minute limit on
     /// reclaiming it.
     fn taken_alarm_message(&mut self, shared: &Shared, master: bool) -> Option<String> {
-        while self.taken.front().is_some_and(|at| shared.now.since(*at) >= HOUR) {
-            self.taken.pop_front();
-        }
-        if !master || self.taken.len() < TAKEN_ALARM_THRESHOLD {
+        // The alarm ends with the master role, and must not return without a new loss.
+        self.taken.retain(|at| master && shared.now.since(*at) < HOUR);
+        if self.taken.len() < TAKEN_ALARM_THRESHOLD {
             return None;
         }
 
