@@ -59,7 +59,8 @@ impl DegradationSignal {
         match self {
             Self::Backends => {
                 let reached = |missing: u32| 1_000_u32.saturating_sub(missing);
-                theirs < own && reached(own) * 3 <= reached(theirs) * 2
+                // Both values are rounded: two backends of three are 667 thousandths.
+                theirs < own && reached(own + 1) * 3 <= reached(theirs) * 2
             }
             Self::Memory
             | Self::MemoryStall

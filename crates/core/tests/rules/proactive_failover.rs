@@ -106,6 +106,8 @@ fn no_switchover_to_similarly_degraded_standby() {
         // A switchover requires the master to reach at least a third fewer backends than the standby. Five against
         // eight is enough, but five against seven is not.
         (DegradationSignal::Backends, 375, 0, true),
+        (DegradationSignal::Backends, 333, 0, true),
+        (DegradationSignal::Backends, 333, 333, false),
         (DegradationSignal::Backends, 375, 125, false),
         (DegradationSignal::Backends, 1_000, 1_000, false),
     ] {
@@ -118,7 +120,7 @@ fn no_switchover_to_similarly_degraded_standby() {
         let (outcome, reported) = machines.decided().pop().unwrap();
         assert_eq!(outcome == PreventionOutcome::Moved, moves);
         if signal == DegradationSignal::Backends && !moves {
-            assert!(reported.contains("backends are unhealthy"), "{reported}");
+            assert!(reported.contains(&format!("lb-b has {}", Permille(theirs))), "{reported}");
         }
         if !moves {
             let (severity, reported) = machines.alarm(A, "declining").unwrap();
