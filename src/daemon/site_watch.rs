@@ -74,6 +74,9 @@ pub(super) async fn watch(
         }
 
         warnings.extend(discover(&config, me, &handler).await);
+        if let Some(balancer) = handler.reasons.balancer() {
+            warnings.extend(site::fit::review_checks(&config, me, &balancer.listeners).await);
+        }
         handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).examination = warnings;
     }
 }

@@ -8,12 +8,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::{Config, Group, VipProbe};
-use vipward_core::NodeId;
+use vipward_core::{CheckEffect, NodeId};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_host::probe::{Outcome, classify};
 use vipward_manifest::printable;
 use vipward_sys::http::HttpClient;
 
+use super::fit::review_checks;
 use super::{client_address, destinations, local_addresses, monitored};
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
@@ -33,11 +34,14 @@ pub(crate) struct Response {
     status: u16,
 }
 
-/// Tests the probes of this node's groups for `vipward wait`. A request that cannot be made is only a warning.
+/// Tests the probes of this node's groups for `vipward wait`. A request that cannot be made is only a warning, as is
+/// a comparative check that reaches no backend.
 pub(crate) async fn findings(config: &Config, me: NodeId) -> Vec<CheckFinding> {
     let groups = config.groups.iter().filter(|group| group.includes(me));
     let probes: Vec<_> = groups.filter_map(|group| Some((group, group.probe.as_ref()?))).collect();
-    if probes.is_empty() {
+    if probes.is_empty()
+        && config.checks_of(me).all(|check| check.effect != CheckEffect::Comparative)
+    {
         return Vec::new();
     }
 
@@ -67,7 +71,13 @@ pub(crate) async fn findings(config: &Config, me: NodeId) -> Vec<CheckFinding> {
             }
         });
     }
-    join_all(tests).await
+
+    let listeners = balancer.map_or(&[][..], |balancer| &balancer.listeners);
+    let (mut findings, warnings) =
+        tokio::join!(join_all(tests), review_checks(config, me, listeners));
+    let severity = FindingSeverity::Warning;
+    findings.extend(warnings.into_iter().map(|message| CheckFinding { severity, message }));
+    findings
 }
 
 /// Sends the request of the group's `probe` to `balancer`.

@@ -1,5 +1,7 @@
 //! `init`, `import`, `check --cloud` and `status` beside a real nginx or HAProxy, on a LAN in a network namespace.
 
+mod comparative;
+
 use std::fs;
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
@@ -8,7 +10,7 @@ use std::process::Command;
 
 use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
-use crate::fixture::{Process, Ran, command, http, serve, vipward_with, wait_until};
+use crate::fixture::{Process, Ran, command, vipward_with, wait_until};
 
 const ENVIRONMENT: [(&str, &str); 2] =
     [("AWS_EC2_METADATA_DISABLED", "true"), ("PATH", "/usr/sbin:/usr/bin")];
@@ -560,55 +562,6 @@ fn check_names_the_patterns_that_init_would_not_write() {
                 r#"replace it with "\\bbind\\s+\\S*{{only:link:0}}""#,
             ],
         );
-    });
-}
-
-#[test]
-fn the_comparative_check_is_written_only_if_it_passes_and_trips_no_limit() {
-    on_node(|node| {
-        for (site, reason) in [
-            ("listen 80; return 502;", "fails on 10.0.1.10:80 (status 502)"),
-            ("listen 80; return 429;", "exceeds a rate limit"),
-            ("listen 80; limit_req zone=all;", "rate limits"),
-            ("listen 80; if ($remote_addr = 127.0.0.1) { return 403; } return 200;", "status 403"),
-            ("listen 10.0.1.10:80; listen 10.0.1.60:80; return 200;", "no loopback address"),
-        ] {
-            node.start_nginx(&format!(
-                "limit_req_zone $remote_addr zone=all:1m rate=1r/m; server {{ {site} }}"
-            ));
-            let (output, file) = node.init(LAN);
-            node.assert_has(&output, &["the comparative check was omitted", reason]);
-            assert!(!file.contains("comparative"), "{file}");
-        }
-    });
-}
-
-#[test]
-fn the_probe_and_its_check_name_the_site_and_allow_for_a_slow_page() {
-    on_node(|node| {
-        serve(([127, 0, 0, 1], 81).into(), |request| {
-            if request.path == "/" {
-                std::thread::sleep(std::time::Duration::from_millis(1800));
-            }
-            http(200, "", "")
-        });
-        node.start_nginx(
-            "server { listen 80; server_name a.example b.example; location / { proxy_pass http://127.0.0.1:81; } }",
-        );
-
-        let (output, file) = node.init(LAN);
-        node.assert_has(&output, &["chose a.example among 2 server names"]);
-        node.assert_has(
-            &file,
-            &["\"http://127.0.0.1:80/\", host = \"a.example\"", "groups = [\"web\"]"],
-        );
-        node.assert_has(
-            &node.check(&file).exits(0).stdout,
-            &["check web-site: passes", "probe of group web: passes"],
-        );
-
-        let (_, file) = node.init(&format!("{LAN} http://10.0.1.60/healthz"));
-        assert!(file.contains("comparative = true") && !file.contains("200-499"), "{file}");
     });
 }
 

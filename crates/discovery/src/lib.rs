@@ -33,6 +33,7 @@ pub use balancer::Balancer;
 pub use container::{Container, Engine};
 pub use files::{Files, is_private};
 pub use listener::{Frontend, HEALTH_LISTENER, Listener, Protocol, Purpose, Site};
+pub use nginx::routes::{Route, Routes};
 pub use non_configuration::NonConfiguration;
 pub use recommendation::exclusions;
 pub use vipward_manifest::Proxy;

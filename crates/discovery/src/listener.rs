@@ -3,6 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
+use crate::{Route, Routes};
+
 /// The name of the HAProxy frontend, or of the nginx server, that an operator adds for vipward's health checks.
 pub const HEALTH_LISTENER: &str = "vipward-health";
 
@@ -57,8 +59,12 @@ pub struct Frontend {
     pub sites: Vec<Site>,
     /// Whether the listener is named [`HEALTH_LISTENER`].
     pub is_health_listener: bool,
-    /// Whether the configuration passes a request for `/` to a backend, if the request has no known server name.
-    pub forwards_by_default: bool,
+    /// The routes of nginx for a request without a known server name.
+    pub default_routes: Option<Routes>,
+    /// Whether a listener without routes has any backend.
+    pub has_backend: bool,
+    /// Whether HAProxy answers any requests from a cache.
+    pub has_cache: bool,
     /// Whether HAProxy has no backend for a request that matches no rule, and responds with status 503.
     pub lacks_default_backend: bool,
     /// HAProxy's `maxconn`, if this frontend can be full while others still accept connections.
@@ -67,6 +73,30 @@ pub struct Frontend {
     pub counts_connections: bool,
     /// Whether valid requests count towards a limit for their client.
     pub counts_requests: bool,
+}
+
+impl Frontend {
+    /// The route of a request to `site`, or to the default server. An access rule may still intercept the request.
+    #[must_use]
+    pub fn route(&self, site: Option<&Site>, path: &str) -> Route {
+        match site.map_or(&self.default_routes, |site| &site.routes) {
+            Some(routes) => routes.of(path),
+            None if self.has_backend => Route::Backend,
+            None => Route::Local,
+        }
+    }
+
+    /// Whether `site`, or the default server, passes a request for `/` to a backend.
+    #[must_use]
+    pub fn forwards(&self, site: Option<&Site>) -> bool {
+        self.route(site, "/") != Route::Local
+    }
+
+    /// Whether any server passes a request for `/` to a backend.
+    #[must_use]
+    pub fn forwards_any_site(&self) -> bool {
+        self.forwards(None) || self.sites.iter().any(|site| self.forwards(Some(site)))
+    }
 }
 
 /// The protocol that the load balancer interprets on a listener.
@@ -102,8 +132,8 @@ pub struct Site {
     pub name: String,
     /// The certificate as the configuration names it, if the server has its own.
     pub certificate: Option<String>,
-    /// Whether the configuration passes a request for `/` to a backend. An access rule may still intercept it.
-    pub forwards: bool,
+    /// The server's routes, which are known only for nginx.
+    pub routes: Option<Routes>,
 }
 
 impl Site {
@@ -122,7 +152,7 @@ impl Site {
         (name.len() < 254 && name.split('.').all(is_label)).then(|| Self {
             name,
             certificate: certificate.map(str::to_owned),
-            forwards: false,
+            routes: None,
         })
     }
 }

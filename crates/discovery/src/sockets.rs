@@ -60,7 +60,7 @@ fn frontend(address: SocketAddr, is_udp: bool, declared: &[Declared]) -> Option<
     let mut merged = matching.next()?.frontend.clone();
     for Declared { frontend, is_default, .. } in matching {
         if *is_default {
-            merged.forwards_by_default = frontend.forwards_by_default;
+            merged.default_routes.clone_from(&frontend.default_routes);
         }
         merged.purpose = merged.purpose.min(frontend.purpose);
         merged.tls |= frontend.tls;

@@ -13,7 +13,7 @@ use super::conditions::{ALLOW_ERRORS_HINT, Condition, Unmet};
 /// Allows for two requests with the longest `probe.timeout`, even if `--timeout` expires first.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
-/// Returns the failed requests, and a note on each request that could not be made.
+/// Returns the failed requests, and a note on each request that could not be made or reaches no backend.
 pub(super) async fn test(client: &Client) -> (Vec<Unmet>, Vec<String>) {
     let (mut failures, mut notes) = (Vec::new(), Vec::new());
     match timeout(TIME_LIMIT, client.local_probes()).await {

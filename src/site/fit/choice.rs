@@ -26,9 +26,8 @@ pub(crate) fn choose<'a>(
 
     candidates.min_by_key(|balancer| {
         let ports = Ports::of(&balancer.listeners, destinations).tcp;
-        let has_backends = balancer.listeners.iter().any(|Listener { frontend, .. }| {
-            frontend.forwards_by_default || frontend.sites.iter().any(|site| site.forwards)
-        });
+        let has_backends =
+            balancer.listeners.iter().any(|listener| listener.frontend.forwards_any_site());
 
         let lacks_given = port.is_some_and(|port| !ports.contains(&port));
         let lacks_public = PUBLIC_PORTS.map(|port| !ports.contains(&port));

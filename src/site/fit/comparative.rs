@@ -5,14 +5,22 @@ use std::net::SocketAddr;
 use vipward_config::VipProbe;
 use vipward_manifest::toml_string;
 
+use super::request::Request;
+use super::route::{Interception, interception};
 use super::{CheckTable, Probe, Subject};
+use crate::blocking::block_on;
 use crate::site::client_address;
 
 const TOO_MANY_REQUESTS: u16 = 429;
 
 impl Probe {
     /// The comparative check that sends this request to `address`, without a test.
+    #[cfg(test)]
     pub(crate) fn check(&self, group: &str, address: SocketAddr) -> Option<CheckTable> {
+        Some(self.check_with(group, &self.request.sent_to(address)?))
+    }
+
+    fn check_with(&self, group: &str, request: &Request) -> CheckTable {
         let mut keys = vec![format!("timeout = \"{:?}\"", self.timeout)];
         if self.timeout > VipProbe::DEFAULT_TIMEOUT {
             keys.push(format!("interval = \"{:?}\"", self.timeout));
@@ -23,19 +31,43 @@ impl Probe {
                 .to_owned(),
         );
 
-        let request = self.request.sent_to(address)?;
-        Some(CheckTable::http(format!("{group}-site"), &request, &keys.join("\n")))
+        CheckTable::http(format!("{group}-site"), request, &keys.join("\n"))
     }
 }
 
 impl Subject<'_> {
     /// Returns `None`, with a warning, unless the check passes and is harmless.
     pub(crate) fn comparative_check(&mut self, group: &str, probe: &Probe) -> Option<CheckTable> {
-        match self.tested_address(probe) {
-            Ok(address) => probe.check(group, address),
+        match self.tested_request(probe) {
+            Ok(request) => Some(probe.check_with(group, &request)),
             Err(reason) => {
                 self.warn(&omitted_check_warning(&reason));
                 None
+            }
+        }
+    }
+
+    /// The probe's request on a loopback address, or the request to which the load balancer redirects it.
+    fn tested_request(&self, probe: &Probe) -> Result<Request, String> {
+        let request = probe.request.sent_to(self.tested_address(probe)?);
+        let target =
+            request.and_then(|request| request.target(None)).ok_or("its URL is invalid")?;
+
+        let remedy = "give `--probe` the URL of an uncached page that needs a backend";
+        match block_on(interception(&target, &self.listeners)).ok().flatten() {
+            None => Ok(Request::of(&target)),
+            Some(Interception::Cache) => Err(format!("the probed page is cached; {remedy}")),
+            Some(Interception::Redirect(None)) => {
+                Err(format!("the probed page is only a redirect; {remedy}"))
+            }
+            Some(Interception::Redirect(Some(destination))) => {
+                let mut redirected = probe.clone();
+                redirected.request = Request::of(&destination);
+                redirected.listener = self
+                    .services()
+                    .find(|listener| listener.address.port() == destination.port())
+                    .cloned();
+                self.tested_address(&redirected).map(|_| redirected.request)
             }
         }
     }

@@ -12,6 +12,7 @@ mod files;
 mod node_lines;
 mod probe;
 mod request;
+mod route;
 mod summary;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ pub(crate) use choice::{choose, second_program, trace_published_ports};
 pub(crate) use comparative::omitted_check_warning;
 pub(crate) use files::access_warning;
 pub(crate) use probe::Probe;
+pub(crate) use route::review_checks;
 pub(crate) use summary::{headline, incomplete, second_program_warning, why_unknown};
 use vipward_config::Config;
 use vipward_core::{NodeId, Timestamp};

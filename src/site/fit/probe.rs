@@ -10,6 +10,7 @@ use vipward_sys::http::HttpTarget;
 
 use super::choice::PUBLIC_PORTS;
 use super::request::{Failure, Request};
+use super::route::has_cached_route;
 use super::{Subject, may_speak_http};
 use crate::site::{client_address, port_ranges};
 
@@ -112,7 +113,7 @@ impl Probe {
 enum Outcome {
     /// A success on a route to a backend.
     Forwarded,
-    /// The user's own URL passes, and its route is unknown.
+    /// A success that may come from a cache, or whose route is unknown.
     Passes,
     /// A redirect or a client error on a route to a backend. A rule of the load balancer may have caused it.
     Inconclusive(u16),
@@ -135,7 +136,11 @@ enum Outcome {
 impl Outcome {
     /// Judges the result of a request that accepts only 2xx. Returns `None` if the request is unusable.
     fn of(result: &Result<(), Failure>, request: &Request, listener: &Listener) -> Option<Self> {
+        let may_be_cached = listener.frontend.has_cache
+            || request.target(None).is_some_and(|target| has_cached_route(target, listener));
+
         Some(match (result, request.is_forwarded(listener)) {
+            (Ok(()), _) if may_be_cached => Self::Passes,
             (Ok(()), Some(true)) => Self::Forwarded,
             (Ok(()), Some(false)) => Self::LocalContent,
             (Ok(()) | Err(Failure::Status(300..400)), None) => Self::Passes,

@@ -46,6 +46,21 @@ impl Request {
         Self { url: format!("{scheme}://{address}/"), insecure: tls, ..Self::default() }
     }
 
+    /// The parts of `target` that `init` can write.
+    pub(super) fn of(target: &HttpTarget) -> Self {
+        let HttpOptions { host, trust, proxy_protocol, status, .. } = target.options();
+        let ranges = status.chunk_by(|previous, next| previous + 1 == *next);
+
+        Self {
+            url: target.to_string(),
+            host: host.as_ref().map(ToString::to_string),
+            insecure: *trust == Trust::Any,
+            proxy_protocol: proxy_protocol.is_some(),
+            is_malformed: false,
+            status: ranges.filter_map(|range| Some(*range.first()?..=*range.last()?)).collect(),
+        }
+    }
+
     /// The request that nginx and HAProxy reject themselves, before they choose a backend.
     pub(super) fn malformed(self) -> Self {
         Self { is_malformed: true, status: vec![BAD_REQUEST..=BAD_REQUEST], ..self }
@@ -65,7 +80,7 @@ impl Request {
 
         let mut variants = vec![plain, lenient.clone()];
         let mut sites: Vec<_> = listener.frontend.sites.iter().collect();
-        sites.sort_by_key(|it| !it.forwards);
+        sites.sort_by_key(|site| !listener.frontend.forwards(Some(site)));
 
         let sites = sites.into_iter().take(MAX_NAMES).filter(|_| !self.names_site());
         variants.extend(sites.map(|it| Self { host: Some(it.name.clone()), ..lenient.clone() }));
@@ -82,8 +97,7 @@ impl Request {
             Protocol::Tcp => Some(true),
             Protocol::Http if target.path() == "/" => {
                 let site = frontend.sites.iter().find(|it| it.name == name);
-                site.map(|it| it.forwards)
-                    .or((!self.names_site()).then_some(frontend.forwards_by_default))
+                (site.is_some() || !self.names_site()).then(|| frontend.forwards(site))
             }
             Protocol::Http | Protocol::Unknown | Protocol::Udp => None,
         }
@@ -111,6 +125,20 @@ impl Request {
         address: SocketAddr,
         text: Option<&str>,
     ) -> Result<u16, Failure> {
+        let target = self.target(text).and_then(|target| target.sent_to(address));
+        let client = HttpClient::new(target.ok_or(Failure::Other("the URL is invalid".into()))?);
+
+        let sent = block_on(async { tokio::time::timeout(limit, client.get_status(&[])).await });
+        match sent.map_err(|error| Failure::Other(error.to_string()))? {
+            Ok(Ok(status)) => Ok(status),
+            Ok(Err(HttpError::Status(status))) => Err(Failure::Status(status)),
+            Ok(Err(error)) => Err(Failure::Other(error.to_string())),
+            Err(_) => Err(Failure::Timeout(limit)),
+        }
+    }
+
+    /// The request as the daemon would send it. The response must contain `text`, if that is given.
+    pub(super) fn target(&self, text: Option<&str>) -> Option<HttpTarget> {
         let invalid_length = (CONTENT_LENGTH, HeaderValue::from_static(INVALID_LENGTH));
         let options = HttpOptions {
             host: self.host.as_ref().and_then(|it| it.parse().ok()),
@@ -122,20 +150,7 @@ impl Request {
             ..HttpOptions::default()
         };
 
-        let target = self
-            .url
-            .parse::<HttpTarget>()
-            .ok()
-            .and_then(|it| it.with_options(options).sent_to(address));
-        let client = HttpClient::new(target.ok_or(Failure::Other("the URL is invalid".into()))?);
-
-        let sent = block_on(async { tokio::time::timeout(limit, client.get_status(&[])).await });
-        match sent.map_err(|error| Failure::Other(error.to_string()))? {
-            Ok(Ok(status)) => Ok(status),
-            Ok(Err(HttpError::Status(status))) => Err(Failure::Status(status)),
-            Ok(Err(error)) => Err(Failure::Other(error.to_string())),
-            Err(_) => Err(Failure::Timeout(limit)),
-        }
+        Some(self.url.parse::<HttpTarget>().ok()?.with_options(options))
     }
 
     pub(super) fn to_toml(&self) -> String {

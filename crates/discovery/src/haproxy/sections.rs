@@ -32,6 +32,7 @@ pub(super) struct Sections {
     defaults: BTreeMap<String, usize>,
     /// Whether a stick table stores a rate or a total, which periodic requests increase.
     has_counters: bool,
+    has_cache: bool,
 }
 
 #[derive(Clone, Default)]
@@ -63,6 +64,7 @@ impl Sections {
             self.has_counters |=
                 arguments.iter().any(|it| it.contains("_rate") || it.contains("_cnt"));
         }
+        self.has_cache |= matches!(words, ["http-request", "cache-use", ..]);
         if let Some(section) = self.all.last_mut() {
             section.line(words);
         }
@@ -86,10 +88,8 @@ impl Sections {
                 frontend.proxy_protocol |= section.expects_proxy_protocol;
 
                 frontend.sites = [&section.sites, names].concat();
-                for site in &mut frontend.sites {
-                    site.forwards = section.has_backend();
-                }
-                frontend.forwards_by_default = section.has_backend();
+                frontend.has_backend = section.has_backend();
+                frontend.has_cache = self.has_cache;
 
                 frontend.is_health_listener = section.is_health_listener;
                 frontend.lacks_default_backend = !section.has_default_backend;

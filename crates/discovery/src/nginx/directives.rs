@@ -1,9 +1,10 @@
 //! Interprets the directives of nginx that name a listener or a file, and ignores all others.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::certificates::Certificates;
-use super::root_route::RootRoute;
+use super::routes::{Block, RouteReader, Routes};
 use super::syntax::{Statement, Statements};
 use crate::files::resolve;
 use crate::listener::Declared;
@@ -38,6 +39,7 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
         server: Server::default(),
         certificates: Certificates::default(),
         limits_requests: false,
+        http: Block::default(),
     };
     parser.text(command_line);
     parser.file(main);
@@ -47,8 +49,14 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
         parser.text(&format!("http {{ include {IMAGE_SITES}/*.conf; }}"));
     }
 
-    for declared in &mut parser.reader.declared {
-        declared.frontend.counts_requests = parser.limits_requests;
+    let http = Arc::new(parser.http);
+    for Declared { frontend, .. } in &mut parser.reader.declared {
+        frontend.counts_requests = parser.limits_requests;
+
+        let of_sites = frontend.sites.iter_mut().flat_map(|site| &mut site.routes);
+        for routes in of_sites.chain(&mut frontend.default_routes) {
+            routes.inherited = Arc::clone(&http);
+        }
     }
 }
 
@@ -71,6 +79,7 @@ struct Parser<'a> {
     /// The settings outside the `server` blocks.
     certificates: Certificates,
     limits_requests: bool,
+    http: Block,
 }
 
 /// The current `server` block.
@@ -85,7 +94,7 @@ struct Server {
     tls: bool,
     has_status_page: bool,
     has_content: bool,
-    root: RootRoute,
+    routes: RouteReader,
 }
 
 impl Parser<'_> {
@@ -117,18 +126,16 @@ impl Parser<'_> {
                     let name = words.first().cloned().unwrap_or_default();
                     if name == "server" {
                         self.server = Server::default();
-                    } else if name == "location"
-                        && self.blocks.last().is_some_and(|it| it == "server")
-                    {
-                        self.server.root.enter_location(words.get(1..).unwrap_or_default());
+                    } else if name == "location" {
+                        self.server.routes.enter_location(words.get(1..).unwrap_or_default());
                     }
                     self.blocks.push(name);
                 }
-                Statement::Close => {
-                    if self.blocks.pop().is_some_and(|name| name == "server") {
-                        self.finish_server();
-                    }
-                }
+                Statement::Close => match self.blocks.pop().as_deref() {
+                    Some("server") => self.finish_server(),
+                    Some("location") => self.server.routes.leave_location(),
+                    _ => {}
+                },
                 Statement::Directive(words) => self.directive(&words),
             }
         }
@@ -152,7 +159,11 @@ impl Parser<'_> {
                 self.server.has_content |= name.ends_with("_pass")
                     || name.starts_with("content_by_")
                     || ["root", "alias", "try_files"].contains(&name);
-                self.server.root.directive(&self.blocks, name, arguments);
+                match self.blocks.last().map(String::as_str) {
+                    Some("http") => self.http.directive(name, arguments),
+                    Some("server" | "location") => self.server.routes.directive(name, arguments),
+                    _ => {}
+                }
                 self.output(name, first);
                 self.input(name, arguments);
             }
@@ -226,17 +237,19 @@ impl Parser<'_> {
             server.listens.push(vec!["80".to_owned()]);
         }
 
+        let routes = is_http.then(|| std::mem::take(&mut server.routes).finish());
         for arguments in &server.listens {
             match arguments.first().and_then(|it| it.strip_prefix("unix:")) {
                 Some(path) => self.reader.files.add_written(&resolve(self.prefix, path)),
-                None => self.reader.declared.extend(server.listener(arguments, is_http)),
+                None => self.reader.declared.extend(server.listener(arguments, routes.as_ref())),
             }
         }
     }
 }
 
 impl Server {
-    fn listener(&self, arguments: &[String], is_http: bool) -> Option<Declared> {
+    /// Only an HTTP server has `routes`.
+    fn listener(&self, arguments: &[String], routes: Option<&Routes>) -> Option<Declared> {
         let (address, flags) = arguments.split_first()?;
         let (host, ports) = match address.rsplit_once(':') {
             Some(parts) if !address.ends_with(']') => parts,
@@ -249,7 +262,7 @@ impl Server {
         let has = |flag: &str| flags.iter().any(|it| it == flag);
         let protocol = if ["udp", "quic", "xquic", "http3"].into_iter().any(has) {
             Protocol::Udp
-        } else if is_http {
+        } else if routes.is_some() {
             Protocol::Http
         } else {
             Protocol::Tcp
@@ -259,15 +272,18 @@ impl Server {
             self.has_status_page && !self.has_content && !["80", "443"].contains(&ports);
         let sites =
             self.names.iter().filter_map(|name| Site::new(name, self.certificate.as_deref()));
-        let forwards = self.root.forwards();
         let frontend = Frontend {
             protocol,
             purpose: if is_status { Purpose::Status } else { Purpose::Service },
             tls: self.tls || has("ssl"),
             proxy_protocol: has("proxy_protocol"),
             ipv6_only: !has("ipv6only=off"),
-            sites: sites.take(MAX_NAMES_PER_SERVER).map(|it| Site { forwards, ..it }).collect(),
-            forwards_by_default: forwards,
+            sites: sites
+                .take(MAX_NAMES_PER_SERVER)
+                .map(|site| Site { routes: routes.cloned(), ..site })
+                .collect(),
+            default_routes: routes.cloned(),
+            has_backend: routes.is_none() && self.has_content,
             is_health_listener: self.names.iter().any(|it| it == HEALTH_LISTENER),
             ..Frontend::default()
         };

@@ -2,7 +2,7 @@
 
 mod certificates;
 pub(crate) mod directives;
-mod root_route;
+pub(crate) mod routes;
 pub(crate) mod syntax;
 
 use std::collections::BTreeMap;

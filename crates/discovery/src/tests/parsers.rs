@@ -70,7 +70,41 @@ fn only_a_backend_for_the_root_path_counts_as_forwarding() {
     ] {
         let found =
             Tree::new(&[("main", &format!("http {{ server {{ {server} }} }}"))]).read_nginx("main");
-        assert_eq!(found.declared[0].frontend.forwards_by_default, expected, "{server}");
+        assert_eq!(found.declared[0].frontend.forwards(None), expected, "{server}");
+    }
+}
+
+#[test]
+fn a_path_has_the_backend_and_the_cache_of_its_location() {
+    use crate::Route::{Backend, Cached, Local};
+
+    let main = r"http {
+        server {
+            location / { proxy_pass http://b; }
+            location =/live { proxy_pass http://b; proxy_cache off; }
+            location /fresh { proxy_pass http://b; proxy_cache_bypass 1; }
+            location /shop { proxy_pass http://b; proxy_cache_bypass $cookie_id; }
+            location ^~ /api/ { proxy_cache off; location /api/v2 { proxy_pass http://b; } }
+            location /blog { try_files $uri /index.php$is_args$args; }
+            location ~* \.png$ { root /srv; }
+            location ~ \.php$ { fastcgi_pass b; }
+        }
+        proxy_cache pages;
+    }";
+    let found = Tree::new(&[("main", main)]).read_nginx("main");
+
+    for (path, expected) in [
+        ("/", Cached),
+        ("/live?a", Backend),
+        ("/lively", Cached),
+        ("/fresh", Backend),
+        ("/shop", Cached),
+        ("/api/v1", Local),
+        ("/api/v2/a.png", Backend),
+        ("/a.PNG", Local),
+        ("/blog", Backend),
+    ] {
+        assert_eq!(found.declared[0].frontend.route(None, path), expected, "{path}");
     }
 }
 

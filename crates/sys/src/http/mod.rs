@@ -171,6 +171,21 @@ impl HttpClient {
         .await
     }
 
+    /// Returns the status and the headers of any response. Also reads the start of the body, because a cache does not
+    /// store an aborted response.
+    ///
+    /// # Errors
+    ///
+    /// [`HttpError`] if there is no response.
+    pub async fn get_head(&self) -> Result<Response<()>, HttpError> {
+        self.exchange(None, |response| async move {
+            let (head, body) = response.into_parts();
+            let _ = Limited::new(body, MAX_SEARCHED_BYTES).collect().await;
+            Ok(Response::from_parts(head, ()))
+        })
+        .await
+    }
+
     /// Posts a JSON document, and returns the response's status and body. A body that is too long or incomplete is
     /// returned as empty.
     ///

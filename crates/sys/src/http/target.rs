@@ -72,6 +72,12 @@ impl HttpTarget {
         Self { options: Arc::new(options), ..self }
     }
 
+    /// The options of the request.
+    #[must_use]
+    pub fn options(&self) -> &HttpOptions {
+        &self.options
+    }
+
     /// The same request, sent to `address` instead of the URL's host and port.
     #[must_use]
     pub fn sent_to(&self, address: std::net::SocketAddr) -> Option<Self> {

@@ -1,0 +1,205 @@
+//! Finds the cache or the redirect that keeps a comparative check from testing a backend. `init` asks before it writes the
+//! check, and the daemon, `wait` and `check --cloud` ask again, because the load balancer's configuration changes.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hyper::header::{AGE, LOCATION};
+use tokio::time::timeout;
+use vipward_config::{Check, CheckKind, Config};
+use vipward_core::{CheckEffect, NodeId};
+use vipward_discovery::{Listener, Route, Site};
+use vipward_manifest::printable;
+use vipward_sys::http::{HttpClient, HttpOptions, HttpTarget, ProxyProtocol, Trust};
+
+use super::request::Request;
+
+const MAX_REDIRECTS: usize = 3;
+/// A load balancer sends its own redirects and cached pages immediately.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a request that is meant for a backend does not reach one.
+pub(super) enum Interception {
+    Cache,
+    /// A redirect, with the request that reaches the backend behind it, if that is known.
+    Redirect(Option<HttpTarget>),
+}
+
+/// A warning, with its correction, for each comparative check of the node `me` that is intercepted.
+pub(crate) async fn review_checks(
+    config: &Config,
+    me: NodeId,
+    listeners: &[Listener],
+) -> Vec<String> {
+    let mut reviews = Vec::new();
+    for check in config.checks_of(me).filter(|check| check.effect == CheckEffect::Comparative) {
+        if let CheckKind::Http { url } = &check.kind {
+            reviews.push(async move {
+                Some(warning(config, check, url, interception(url, listeners).await?))
+            });
+        }
+    }
+    join_all(reviews).await.into_iter().flatten().collect()
+}
+
+/// Returns `None` if the request reaches a backend, the site is static, or the route is unknown.
+pub(super) async fn interception(
+    request: &HttpTarget,
+    listeners: &[Listener],
+) -> Option<Interception> {
+    let ip = request.host()?.replace("localhost", &Ipv4Addr::LOCALHOST.to_string()).parse().ok();
+    let ip = ip.filter(IpAddr::is_loopback)?;
+    let listener = on_port(listeners, request.port()).find(|listener| listener.accepts(ip))?;
+
+    let mut current = LocalRequest { target: request.clone(), listener };
+    for redirects in 0..=MAX_REDIRECTS {
+        let Some(location) = current.redirect().await else {
+            return match (redirects, current.is_cached().await) {
+                (0, is_cached) => is_cached.then_some(Interception::Cache),
+                _ if current.route() == Some(Route::Local) => None,
+                (_, is_cached) => {
+                    Some(Interception::Redirect((!is_cached).then_some(current.target)))
+                }
+            };
+        };
+        let Some(next) = current.follow(location, listeners) else { break };
+        current = next;
+    }
+
+    let has_backends = listeners.iter().any(|listener| listener.frontend.forwards_any_site());
+    has_backends.then_some(Interception::Redirect(None))
+}
+
+/// Whether the configuration of nginx caches the response to `target`.
+pub(super) fn has_cached_route(target: HttpTarget, listener: &Listener) -> bool {
+    LocalRequest { target, listener }.route() == Some(Route::Cached)
+}
+
+/// A request to one of the load balancer's listeners.
+struct LocalRequest<'a> {
+    target: HttpTarget,
+    listener: &'a Listener,
+}
+
+impl LocalRequest<'_> {
+    fn site(&self) -> Option<&Site> {
+        let name = self.target.host_header().host();
+        self.listener.frontend.sites.iter().find(|site| site.name.eq_ignore_ascii_case(name))
+    }
+
+    /// `None` for an unknown name, which a wildcard of any server may match.
+    fn route(&self) -> Option<Route> {
+        let (frontend, site) = (&self.listener.frontend, self.site());
+        let has_one_server =
+            frontend.sites.iter().all(|site| site.routes == frontend.default_routes);
+        let is_known =
+            site.is_some() || has_one_server || self.target.server_name().parse::<IpAddr>().is_ok();
+        is_known.then(|| frontend.route(site, self.target.path()))
+    }
+
+    async fn send(&self) -> Option<hyper::Response<()>> {
+        timeout(RESPONSE_TIMEOUT, HttpClient::new(self.target.clone()).get_head()).await.ok()?.ok()
+    }
+
+    /// HAProxy marks a response from its cache, so its rules need no evaluation. An earlier request must fill the cache.
+    async fn is_cached(&self) -> bool {
+        self.route() == Some(Route::Cached)
+            || self.listener.frontend.has_cache
+                && self.send().await.is_some_and(|response| response.headers().contains_key(AGE))
+    }
+
+    /// Where the load balancer redirects this request. On a route to a backend, only a redirect to the same path counts,
+    /// as for HTTPS or a canonical name. Any other is probably the backend's own, such as to its login page.
+    async fn redirect(&self) -> Option<HttpTarget> {
+        let response = self.send().await.filter(|response| response.status().is_redirection())?;
+        let location = response.headers().get(LOCATION)?.to_str().ok()?;
+
+        let is_relative = location.starts_with('/');
+        let origin = format!(
+            "{}://{}:{}",
+            scheme(&self.target),
+            self.target.host_header().host(),
+            self.target.port()
+        );
+        let location: HttpTarget =
+            if is_relative { origin + location } else { location.to_owned() }.parse().ok()?;
+
+        let keeps_path = !is_relative && location.path() == self.target.path();
+        (keeps_path || self.route() == Some(Route::Local)).then_some(location)
+    }
+
+    /// The request for `location`, if this load balancer serves it. No request ever leaves this host.
+    fn follow<'a>(
+        &self,
+        location: HttpTarget,
+        listeners: &'a [Listener],
+    ) -> Option<LocalRequest<'a>> {
+        let (listener, address) = on_port(listeners, location.port())
+            .find_map(|listener| Some((listener, listener.loopback_address()?)))?;
+        let options = HttpOptions {
+            host: None,
+            sni: None,
+            trust: if location.is_https() { Trust::Any } else { Trust::System },
+            proxy_protocol: listener.frontend.proxy_protocol.then_some(ProxyProtocol::V1),
+            ..self.target.options().clone()
+        };
+
+        let next =
+            LocalRequest { target: location.with_options(options).sent_to(address)?, listener };
+        (next.site().is_some() || next.target.server_name() == self.target.server_name())
+            .then_some(next)
+    }
+}
+
+fn on_port(listeners: &[Listener], port: u16) -> impl Iterator<Item = &Listener> {
+    listeners.iter().filter(move |listener| listener.is_tcp() && listener.address.port() == port)
+}
+
+fn scheme(target: &HttpTarget) -> &'static str {
+    if target.is_https() { "https" } else { "http" }
+}
+
+fn warning(config: &Config, check: &Check, request: &HttpTarget, found: Interception) -> String {
+    let problem = match found {
+        Interception::Cache => {
+            "requests a cached page, so it can miss a failure, or move the VIP to an empty cache"
+        }
+        Interception::Redirect(_) => "gets only a redirect, so it does not test the backends",
+    };
+    let correction = match found {
+        Interception::Redirect(Some(target)) => replacement(config, check, request, &target),
+        Interception::Redirect(None) | Interception::Cache => {
+            "set its `url`, and the probe's, to an uncached page that needs a backend".to_owned()
+        }
+    };
+
+    printable(&format!(
+        "check {} {problem}; on every node, {correction}, and run `sudo vipward reload`",
+        check.name
+    ))
+}
+
+/// The new request of the check, and of each of its groups' probes that has the same `old` request.
+fn replacement(config: &Config, check: &Check, old: &HttpTarget, new: &HttpTarget) -> String {
+    let mut changes = vec![format!("give the check `http = {}`", Request::of(new).to_toml())];
+
+    for (index, group) in config.groups.iter().enumerate() {
+        let is_checked =
+            check.groups.is_empty() || check.groups.iter().any(|id| id.index() == index);
+        let probed = group.probe.as_ref().map(|probe| &probe.target);
+        let probed = probed.filter(|target| {
+            is_checked && (target.port(), target.path()) == (old.port(), old.path())
+        });
+        let Some(vip) = probed.and_then(HttpTarget::host) else { continue };
+
+        let vip = if vip.contains(':') { format!("[{vip}]") } else { vip.to_owned() };
+        let url = format!("{}://{vip}:{}{}", scheme(new), new.port(), new.path());
+        changes.push(format!(
+            "group {} `probe.http = {}`",
+            group.name,
+            Request { url, ..Request::of(new) }.to_toml()
+        ));
+    }
+    changes.join(" and ")
+}

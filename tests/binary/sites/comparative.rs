@@ -1,0 +1,162 @@
+//! The comparative check that `init` writes, and its review after the load balancer's configuration has changed.
+
+use super::{LAN, Node, on_node};
+use crate::fixture::{http, serve};
+
+const PROXY: &str = "location / { proxy_pass http://127.0.0.1:81; }";
+const TLS: &str =
+    "listen 443 ssl; ssl_certificate ROOT/site.pem; ssl_certificate_key ROOT/site.pem;";
+const REDIRECT: &str =
+    "listen 80; if ($host = shop.example) { return 301 https://$host$request_uri; }";
+const HAPROXY: &str = "listen web\n bind :80\n server app 127.0.0.1:81";
+
+fn server(directives: &[&str]) -> String {
+    format!("server {{ server_name shop.example; {} }}", directives.join(" "))
+}
+
+/// Starts a backend behind a plain nginx, and returns the file that `init` writes for it.
+fn plain_site(node: &mut Node) -> String {
+    serve(([127, 0, 0, 1], 81).into(), |request| match request.path.as_str() {
+        "/account" => http(302, "Location: /login\r\n", ""),
+        _ => http(200, "Cache-Control: max-age=60\r\n", "page"),
+    });
+    node.start_nginx(&server(&["listen 80;", PROXY]));
+    node.init(LAN).1
+}
+
+#[track_caller]
+fn assert_accepted(node: &Node, file: &str) {
+    let ran = node.check(file);
+    node.assert_has(&ran.stdout, &["check web-site: passes"]);
+    assert!(!ran.stderr.contains("check web-site"), "{}", ran.stderr);
+}
+
+#[test]
+fn the_comparative_check_is_written_only_if_it_passes_and_trips_no_limit() {
+    on_node(|node| {
+        for (site, reason) in [
+            ("listen 80; return 502;", "fails on 10.0.1.10:80 (status 502)"),
+            ("listen 80; return 429;", "exceeds a rate limit"),
+            ("listen 80; limit_req zone=all;", "rate limits"),
+            ("listen 80; if ($remote_addr = 127.0.0.1) { return 403; } return 200;", "status 403"),
+            ("listen 10.0.1.10:80; listen 10.0.1.60:80; return 200;", "no loopback address"),
+        ] {
+            node.start_nginx(&format!(
+                "limit_req_zone $remote_addr zone=all:1m rate=1r/m; server {{ {site} }}"
+            ));
+            let (output, file) = node.init(LAN);
+            node.assert_has(&output, &["the comparative check was omitted", reason]);
+            assert!(!file.contains("comparative"), "{file}");
+        }
+    });
+}
+
+#[test]
+fn the_probe_and_its_check_name_the_site_and_allow_for_a_slow_page() {
+    on_node(|node| {
+        serve(([127, 0, 0, 1], 81).into(), |request| {
+            if request.path == "/" {
+                std::thread::sleep(std::time::Duration::from_millis(1800));
+            }
+            http(200, "", "")
+        });
+        node.start_nginx(
+            "server { listen 80; server_name a.example b.example; location / { proxy_pass http://127.0.0.1:81; } }",
+        );
+
+        let (output, file) = node.init(LAN);
+        node.assert_has(&output, &["chose a.example among 2 server names"]);
+        node.assert_has(
+            &file,
+            &["\"http://127.0.0.1:80/\", host = \"a.example\"", "groups = [\"web\"]"],
+        );
+        node.assert_has(
+            &node.check(&file).exits(0).stdout,
+            &["check web-site: passes", "probe of group web: passes"],
+        );
+
+        let (_, file) = node.init(&format!("{LAN} http://10.0.1.60/healthz"));
+        assert!(file.contains("comparative = true") && !file.contains("200-499"), "{file}");
+    });
+}
+
+#[test]
+fn a_cached_page_gets_no_check_and_an_existing_check_gets_a_warning() {
+    let sites: [fn(&mut Node); 2] = [
+        |node| {
+            let live = "location /live { proxy_pass http://127.0.0.1:81; proxy_cache off; }";
+            let cache = "proxy_cache_path ROOT/cache keys_zone=pages:1m; proxy_cache pages;";
+            node.start_nginx(&(server(&["listen 80;", PROXY, live]) + cache));
+        },
+        |node| {
+            let rules = "http-request cache-use pages unless { path /live }\n http-response cache-store pages";
+            node.start_haproxy(&format!("cache pages\n total-max-size 4\n{HAPROXY}\n {rules}"));
+        },
+    ];
+
+    on_node(|node| {
+        let earlier = plain_site(node);
+        for start in sites {
+            start(node);
+            node.assert_has(&node.check(&earlier).stderr, &["web-site requests a cached page"]);
+
+            let (output, file) = node.init(LAN);
+            node.assert_has(&output, &["the comparative check was omitted", "uncached"]);
+            assert!(!file.contains("comparative"), "{file}");
+            assert_accepted(node, &node.init(&format!("{LAN} http://10.0.1.60/live")).1);
+        }
+    });
+}
+
+#[test]
+fn a_new_redirect_is_reported_with_a_correction_that_works() {
+    let sites: [fn(&mut Node); 4] = [
+        |node| {
+            node.start_haproxy(&format!("{HAPROXY}\n bind :443 ssl crt ROOT/site.pem\n redirect scheme https unless {{ ssl_fc }}"))
+        },
+        |node| node.start_nginx(&server(&["listen 80; location = / { return 302 /app; }", PROXY])),
+        |node| {
+            node.start_nginx(&server(&[
+                "listen 80; if ($scheme = http) { return 301 https://$host/; }",
+                TLS,
+                PROXY,
+            ]))
+        },
+        |node| node.start_nginx(&(server(&[REDIRECT, "return 404;"]) + &server(&[TLS, PROXY]))),
+    ];
+
+    on_node(|node| {
+        let file = plain_site(node);
+        let request =
+            file.lines().find(|line| line.starts_with("http") && line.contains("200-499")).unwrap();
+        for start in sites {
+            start(node);
+            let warnings = node.check(&file).stderr;
+            node.assert_has(&warnings, &["web-site gets only a redirect", "`probe.http = "]);
+
+            let correction = warnings.split('`').find(|part| part.starts_with("http =")).unwrap();
+            assert_accepted(node, &file.replace(request, correction));
+            assert_accepted(node, &node.init(&format!("{LAN} http://10.0.1.60/live")).1);
+        }
+
+        node.check(&file).exits(0);
+        node.wait_for_status("only a redirect");
+
+        let _daemon = node.start_daemon();
+        node.wait_for_check(None);
+        let waited = node.run("wait --timeout 0s --json --socket ROOT/socket");
+        node.assert_has(&waited.stderr, &["note: check web-site gets only a redirect"]);
+        assert!(!waited.stdout.contains("redirect"), "{}", waited.stdout);
+    });
+}
+
+#[test]
+fn a_static_site_and_a_backends_own_redirect_get_no_warning() {
+    on_node(|node| {
+        let file = plain_site(node);
+        assert_accepted(node, &file.replace(":80/", ":80/account"));
+
+        node.start_nginx(&(server(&[REDIRECT]) + &server(&[TLS, "root ROOT;"])));
+        assert_accepted(node, &file);
+    });
+}
