@@ -1,5 +1,6 @@
 //! Connects the daemon to the bridge of `seamless` groups.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -39,6 +40,11 @@ impl BridgeContext for DaemonBridgeContext {
 
     fn belongs_to_site(&self, check: CheckId, service: SocketAddr) -> bool {
         self.handler.reasons.belongs_to_site(check, service)
+    }
+
+    fn limited_backend_ports(&self) -> BTreeSet<u16> {
+        let balancer = self.handler.reasons.balancer();
+        balancer.map(|balancer| balancer.limited_backend_ports.clone()).unwrap_or_default()
     }
 
     fn count_bridged(&self, group: GroupId, connections: u64) {

@@ -1,5 +1,6 @@
 //! The description of one running load balancer.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::Command;
@@ -40,6 +41,8 @@ pub struct Balancer {
     pub listeners: Vec<Listener>,
     /// Whether the address of a listener contains a variable whose value is unknown.
     pub has_unresolved_address: bool,
+    /// The ports of the HTTP backends that have nginx's `max_conns`.
+    pub limited_backend_ports: BTreeSet<u16>,
     /// The files that the configuration consists of, or names.
     pub files: Files,
     /// What could not be determined, as printable text. Unless this is empty, the other fields may be incomplete.
@@ -87,6 +90,7 @@ impl Balancer {
             error_log: reader.error_log.and_then(|path| reader.view.locate(&path)),
             listeners,
             has_unresolved_address: reader.has_unresolved_address,
+            limited_backend_ports: reader.limited_backend_ports,
             files: reader.view.translate(reader.files),
             unknown: reader.unknown,
         }

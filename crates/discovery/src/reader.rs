@@ -3,6 +3,7 @@
 //! Discovery stops after 20 s, 16 levels of includes, 50,000 files, 16 MiB in one file or 64 MiB in total, and reports
 //! that.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -29,6 +30,7 @@ pub(crate) struct Reader {
     pub(crate) test_arguments: Vec<String>,
     pub(crate) has_master: bool,
     pub(crate) has_unresolved_address: bool,
+    pub(crate) limited_backend_ports: BTreeSet<u16>,
     pub(crate) unknown: Vec<String>,
     files_read: usize,
     bytes_read: usize,

@@ -67,6 +67,17 @@ pub(super) fn log_file(prefix: &Path, destination: &str) -> Option<PathBuf> {
     (!is_special).then(|| resolve(prefix, destination))
 }
 
+/// The port of an upstream `server`, if its connections are limited.
+fn limited_port(arguments: &[String]) -> Option<u16> {
+    let (address, options) = arguments.split_first()?;
+    options.iter().find(|option| option.starts_with("max_conns=") && *option != "max_conns=0")?;
+
+    match address.rsplit_once(':') {
+        Some((_, port)) if !address.ends_with(']') => port.parse().ok(),
+        _ => Some(80),
+    }
+}
+
 struct Parser<'a> {
     /// The base of relative output paths.
     prefix: &'a Path,
@@ -149,6 +160,9 @@ impl Parser<'_> {
             "include" => self.include(first),
             _ if self.blocks.last().is_some_and(|it| TABLES.contains(&it.as_str())) => {}
             "listen" => self.server.listens.push(arguments.to_vec()),
+            "server" if self.blocks == ["http", "upstream"] => {
+                self.reader.limited_backend_ports.extend(limited_port(arguments))
+            }
             "server_name" => self.server.names.extend_from_slice(arguments),
             "ssl" => self.server.tls = first == "on",
             "limit_req" => self.limits_requests = true,

@@ -109,6 +109,16 @@ fn a_path_has_the_backend_and_the_cache_of_its_location() {
 }
 
 #[test]
+fn the_ports_of_limited_http_backends_are_found() {
+    let main = "stream { upstream db { server a:1 max_conns=5; } }
+        http { upstream app { server a:2 max_conns=5; server [::1] max_conns=5; server a:3 max_conns=0; server a:4; } }";
+    assert_eq!(
+        Tree::new(&[("main", main)]).read_nginx("main").limited_backend_ports,
+        [2, 80].into()
+    );
+}
+
+#[test]
 fn haproxy_listeners_inherit_their_defaults() {
     let found = Tree::new(&[("main", HAPROXY)]).read_haproxy("main");
 

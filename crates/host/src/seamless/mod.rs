@@ -31,6 +31,7 @@ mod tests;
 mod ufw;
 mod wire;
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 pub use handle::{Handle, spawn};
@@ -56,6 +57,8 @@ pub trait BridgeContext: Send + Sync + 'static {
     ) -> impl Future<Output = Option<Vec<u8>>> + Send;
     /// Whether a local service is in the [scope](vipward_core::EvictionScope::Site) of a comparative check.
     fn belongs_to_site(&self, check: CheckId, service: SocketAddr) -> bool;
+    /// The ports of the backends at whose connection limit the load balancer returns errors.
+    fn limited_backend_ports(&self) -> BTreeSet<u16>;
     /// Counts new connections that a peer has accepted in this node's place.
     fn count_bridged(&self, group: GroupId, connections: u64);
     /// Records a completed period of bridging in the event log.

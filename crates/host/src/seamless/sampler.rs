@@ -33,11 +33,29 @@ pub(super) struct Job {
     pub(super) services: Services,
     /// Whether the master forwards connections to this node.
     pub(super) is_forwarded: bool,
-    /// The services whose clients should leave because of a check, while a different node serves new connections.
-    pub(super) failing: Option<Services>,
+    /// Set if clients should leave because of a check, while a different node serves new connections.
+    pub(super) failing: Option<Failing>,
     /// Whether only some workers hang.
     pub(super) is_partly_hung: bool,
     pub(super) ending: Option<Ending>,
+}
+
+/// The clients that a failing check concerns.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Failing {
+    pub(super) services: Services,
+    /// At its connection limit, a working backend causes the same errors as an unreachable one. No client is therefore
+    /// reset while this node has an open connection to one of these ports.
+    pub(super) limited_backend_ports: BTreeSet<u16>,
+}
+
+impl Failing {
+    fn may_be_overload(&self, outgoing: &[Connection]) -> bool {
+        outgoing.iter().any(|connection| {
+            clients::is_open(connection)
+                && self.limited_backend_ports.contains(&connection.remote.port())
+        })
+    }
 }
 
 /// The master's report that it stopped forwarding to this node `age` ago.
@@ -143,8 +161,9 @@ impl Sampler {
         clients.retain(clients::is_open);
         let queues = accept_queues(&listeners, &job.services);
         let waiting = self.detector.observe(now, &queues, &samples(&clients), job.is_partly_hung);
-        clients
-            .retain(|client| job.failing.as_ref().is_some_and(|services| services.serves(client)));
+
+        let failing = job.failing.as_ref().filter(|failing| !failing.may_be_overload(&outgoing));
+        clients.retain(|client| failing.is_some_and(|failing| failing.services.serves(client)));
         record(ResetReason::Hung, reset(sockets, &clients, waiting)?);
 
         // A load balancer without a listener is stopping gracefully, and one with a hung worker still serves the others' clients.

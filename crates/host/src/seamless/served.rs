@@ -1,7 +1,7 @@
 //! Looks after the client connections that this node serves: counts those that the master forwards, and resets those that
 //! can no longer be served. The sockets are read by `sampler.rs`, so that a busy host does not delay the bridge's updates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use vipward_sys::clock;
 
 use super::clients::{self, Services};
 use super::layout::{Group, Layout, Settings};
-use super::sampler::{self, Counts, Ending, Job, Jobs};
+use super::sampler::{self, Counts, Ending, Failing, Job, Jobs};
 use super::wire::Report;
 use super::{BridgeContext, coverage};
 use crate::resets::{Reset, ResetReason, with_sockets};
@@ -123,11 +123,13 @@ impl<A: BridgeContext> Served<A> {
         update_if_changed(&self.jobs, jobs);
     }
 
-    fn in_scope(&self, scope: EvictionScope, mut services: Services) -> Services {
-        if let EvictionScope::Site(check) = scope {
-            services.retain(|service| self.daemon.belongs_to_site(check, *service));
-        }
-        services
+    fn in_scope(&self, scope: EvictionScope, mut services: Services) -> Failing {
+        let EvictionScope::Site(check) = scope else {
+            return Failing { services, limited_backend_ports: BTreeSet::new() };
+        };
+
+        services.retain(|service| self.daemon.belongs_to_site(check, *service));
+        Failing { services, limited_backend_ports: self.daemon.limited_backend_ports() }
     }
 
     /// Resets the forwarded connections that `new` no longer covers, while the resets can still reach the clients.
