@@ -1,4 +1,4 @@
-//! An extra run of a seed, in which backends fail: first for all nodes, and then only for the master
+//! An extra run of a seed, in which backends fail for all nodes and then only for one master, amid reloads and restarts
 //! (rule: comparative check).
 
 use std::sync::Arc;
@@ -7,7 +7,9 @@ use std::time::Duration;
 use vipward_core::{CheckEffect, CheckId, Input, RunOutcome};
 
 use crate::clock::{MS, Nanos, SEC};
+use crate::consistency::CONFIGURATIONS;
 use crate::coverage::Period;
+use crate::oracle::Files;
 use crate::plan::{MACHINES, Scenario};
 use crate::rng::Rng;
 use crate::world::World;
@@ -17,6 +19,15 @@ const COMPARATIVE: usize = 0;
 /// Each node runs its check in one of this many parts of a second.
 const PHASES: u64 = 10;
 const SAMPLED_PERCENT: u64 = 20;
+/// After a shared failure, a standby must pass for this long.
+const RECOVERY_PERIOD: Nanos = 30 * SEC;
+
+/// When each node runs its check, and how often the site changes.
+struct Schedule {
+    phases: [u64; MACHINES],
+    /// The seconds between the releases that all load balancers load, if there are any.
+    release_period: Option<u64>,
+}
 
 impl World {
     pub(crate) fn has_backend_run(&self, rng: &mut Rng) -> bool {
@@ -29,10 +40,15 @@ impl World {
         self.period = Period::Backends;
         self.plan.permanent_faults.clear();
         self.make_faults_permanent();
+
+        let preempts = rng.percent(50);
+        for config in &mut self.plan.configs {
+            Arc::make_mut(config).groups.iter_mut().for_each(|group| group.preempt |= preempts);
+        }
         for node in 0..self.plan.voters() {
             let config = Arc::make_mut(&mut self.hosts[node].config);
             config.checks[COMPARATIVE].effect = CheckEffect::Comparative;
-            config.groups.iter_mut().for_each(|group| group.preempt = false);
+            config.groups.iter_mut().for_each(|group| group.preempt |= preempts);
             self.boot(node);
         }
 
@@ -44,42 +60,127 @@ impl World {
         self.await_service();
 
         self.period = Period::Backends;
-        let phases: [u64; MACHINES] = std::array::from_fn(|_| rng.below(PHASES));
-        self.run_checks(5 * SEC, phases, |_, _| false);
-        let Some(master) = self.master_of(0) else {
-            return self.observer.violate("I10", || "no master without any fault".into());
-        };
+        let mut schedule =
+            Schedule { phases: std::array::from_fn(|_| rng.below(PHASES)), release_period: None };
+        self.await_failbacks(&schedule);
 
+        schedule.release_period = self.hosts[0].config.scanned.then(|| rng.between(4, 20));
+        let has_shared_failure = rng.percent(50);
+        if has_shared_failure {
+            self.fail_shared_backend(&schedule, rng);
+        }
+        self.fail_one_master(&schedule, rng, if has_shared_failure { RECOVERY_PERIOD } else { 0 });
+
+        schedule.release_period = None;
+        self.await_failbacks(&schedule);
+        self.await_service();
+    }
+
+    fn masters(&self) -> Vec<Option<usize>> {
+        (0..self.plan.groups()).map(|group| self.master_of(group)).collect()
+    }
+
+    /// Passes all checks until the masters have stayed the same for longer than any probation and `preempt_delay`.
+    fn await_failbacks(&mut self, schedule: &Schedule) {
+        for _ in 0..MACHINES {
+            let before = self.masters();
+            self.run_checks(15 * SEC + 60 * self.plan.heartbeat, schedule, |_, _| false);
+            if self.masters() == before {
+                return;
+            }
+        }
+        self.observer.violate("I13", || "groups keep moving although all checks pass".into());
+    }
+
+    /// Restarts the daemon on a random node, unless that node is a master.
+    fn restart_bystander(&mut self, rng: &mut Rng) -> bool {
+        let node = rng.index(self.plan.voters());
+        let is_bystander = !self.masters().contains(&Some(node));
+        if is_bystander {
+            self.crash(node, false);
+            self.boot(node);
+        }
+        is_bystander
+    }
+
+    fn fail_shared_backend(&mut self, schedule: &Schedule, rng: &mut Rng) {
         // The limits are a little below the rule's, because the nodes' clocks drift.
         let end = rng.between(3 * SEC, 12 * SEC);
         let outages: [_; MACHINES] =
             std::array::from_fn(|_| rng.between(0, 1_800 * MS)..end + rng.between(0, 20 * SEC));
-        self.run_checks(end + 25 * SEC, phases, |node, time| outages[node].contains(&time));
-        if self.master_of(0) != Some(master) {
-            self.observer
-                .violate("I13", || "a failure of the shared backend has moved a group".into());
+        let (before, restart_at) = (self.masters(), rng.below(end / SEC + 10) * SEC);
+
+        for start in (0..end + 25 * SEC).step_by(SEC as usize) {
+            if start == restart_at {
+                self.restart_bystander(rng);
+            }
+            self.run_checks(SEC, schedule, |node, time| outages[node].contains(&(start + time)));
+
+            if self
+                .masters()
+                .iter()
+                .zip(&before)
+                .any(|(now, before)| now.is_some() && now != before)
+            {
+                self.observer
+                    .violate("I13", || "a failure of the shared backend has moved a group".into());
+            }
+        }
+    }
+
+    /// Every group must leave the failing node, and no failback may return one.
+    fn fail_one_master(&mut self, schedule: &Schedule, rng: &mut Rng, mut delay: Nanos) {
+        let Some(master) = self.master_of(rng.index(self.plan.groups())) else {
+            return self.observer.violate("I10", || "no master without any fault".into());
+        };
+        if self.restart_bystander(rng) {
+            self.run_checks(2 * SEC, schedule, |_, _| false);
+            delay += self.plan.lease; // The voting delay.
         }
 
-        self.run_checks(32 * SEC, phases, |_, _| false);
-        self.run_checks(5 * SEC + 4 * self.plan.heartbeat + self.plan.lease, phases, |node, _| {
-            node == master
-        });
-        if self.master_of(0).is_none_or(|node| node == master) {
+        let fails = |node, _| node == master;
+        self.run_checks(
+            delay + 5 * SEC + 4 * self.plan.heartbeat + self.plan.lease,
+            schedule,
+            fails,
+        );
+        if self.masters().iter().any(|node| node.is_none_or(|node| node == master)) {
             self.trace_status();
             self.observer
                 .violate("I10", || "no standby has replaced a master without a backend".into());
         }
-        self.await_service();
+
+        for _ in 0..30 {
+            self.run_checks(SEC, schedule, fails);
+            if self.masters().contains(&Some(master)) {
+                self.observer
+                    .violate("I13", || "a group has returned to a node without a backend".into());
+            }
+        }
+    }
+
+    /// Every node loads the next release.
+    fn deploy_release(&mut self) {
+        let release = (self.hosts[0].files.disk + 1) % CONFIGURATIONS;
+        for node in 0..self.plan.voters() {
+            self.change(node, Files::applied(release));
+        }
     }
 
     /// Runs each node's check once a second. `fails` gets the node, and the time since this call.
     fn run_checks(
         &mut self,
         duration: Nanos,
-        phases: [u64; MACHINES],
+        Schedule { phases, release_period }: &Schedule,
         fails: impl Fn(usize, Nanos) -> bool,
     ) {
         for tick in 0..duration.div_ceil(SEC) * PHASES {
+            if tick % PHASES == 0
+                && release_period.is_some_and(|period| (self.now / SEC).is_multiple_of(period))
+            {
+                self.deploy_release();
+            }
+
             for node in (0..self.plan.voters()).filter(|node| phases[*node] == tick % PHASES) {
                 let has_failed = fails(node, tick * SEC / PHASES);
                 self.hosts[node].failing_checks[COMPARATIVE] = has_failed;

@@ -17,7 +17,7 @@ use crate::rng::Rng;
 use crate::world::{Command, Event, World};
 
 /// The number of distinct configurations. It is small, so that two nodes often have the same one.
-const CONFIGURATIONS: u8 = 4;
+pub(crate) const CONFIGURATIONS: u8 = 4;
 
 /// One seed's parameters for the consistency check.
 #[derive(Clone)]
