@@ -48,6 +48,8 @@ EVENTS = {
     "planned": "Planned move",
     "backend": "Only the master loses its backend",
     "backend-api": f"Only the master loses its backend; API down for {API_OUTAGE_SECONDS} s",
+    "backend-reload": "Only the master loses its backend; both nodes have just reloaded",
+    "backend-drop": "Only the master's packets to the backend are dropped",
     "shared-backend": f"The nodes' only backend fails {SHARED_OUTAGES} times",
 }
 # The figures of one run, by the kind of VIP and the figure's name.
@@ -73,7 +75,7 @@ class Series:
 
     @property
     def has_backend(self) -> bool:
-        return self.event in ("backend", "backend-api", "shared-backend")
+        return "backend" in self.event
 
     def runs(self, requested: int) -> int:
         """One run of the shared backend's event contains all its repetitions."""
@@ -164,6 +166,11 @@ def inject(series: Series, lab: Lab, master: Host) -> None:
             master.nginx.send(signal.SIGSTOP)
         case "backend" | "backend-api":
             proxied_site.refuse(lab, master)
+        case "backend-reload":
+            proxied_site.deploy_change(lab)
+            proxied_site.refuse(lab, master)
+        case "backend-drop":
+            proxied_site.refuse(lab, master, verdict="drop")
         case "silence":
             lose_host(master)
         case "planned" if series.daemon == "keepalived":

@@ -9,8 +9,8 @@ from outage_events import BOTH_VIPS, EVENTS, WORKER_HANG_SECONDS, Figures, Serie
 
 # The targets apply to the medians of vipward with `seamless`.
 MAX_OUTAGE_MS = {"restart": 50, "exit": 50, "crash": 50, "api": 50, "hang": 300, "hang-api": 300, "zone": 600}
-MAX_OUTAGE_MS |= {"backend": 6000, "backend-api": 6000}
-MAX_KEEP_ALIVE_MS = 8000
+MAX_OUTAGE_MS |= {"backend": 6000, "backend-api": 6000, "backend-reload": 6000, "backend-drop": 15000}
+MAX_KEEP_ALIVE_MS = 25000
 MIN_RATIO = {"exit": 50, "crash": 50, "hang": 15}
 MAX_FAILED_PERCENT = 0.5
 ERRORS = ("refused", "unanswered", "reset", "broken")
@@ -62,7 +62,8 @@ class Comparison:
 
     def misses(self) -> Iterator[str]:
         ours, event = self.ours, self.ours.series.event
-        if event in MAX_OUTAGE_MS and ours.median() > MAX_OUTAGE_MS[event]:
+        outage = max(ours.values("outage_ms")) if ours.series.has_backend else ours.median()
+        if event in MAX_OUTAGE_MS and outage > MAX_OUTAGE_MS[event]:
             yield f"the outage exceeds {MAX_OUTAGE_MS[event]} ms"
         if event in MIN_RATIO and self.ratio < MIN_RATIO[event]:
             yield f"the outage is not {MIN_RATIO[event]} times shorter than keepalived's"

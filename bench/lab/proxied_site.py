@@ -1,6 +1,7 @@
 """The site of the events in which a backend fails: its backend, and its keep-alive clients."""
 
 import contextlib
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -36,9 +37,15 @@ def backend(lab: Lab) -> Iterator[None]:
         yield
 
 
-def refuse(lab: Lab, *hosts: Host) -> None:
+def deploy_change(lab: Lab) -> None:
+    for host in lab.balancers:
+        host.files.edit("keepalive_timeout 60s;", "keepalive_timeout 61s;")
+        host.nginx.process.send_signal(signal.SIGHUP)
+
+
+def refuse(lab: Lab, *hosts: Host, verdict: str = "reject with tcp reset") -> None:
     """The backend refuses exactly these load balancers from now on."""
-    rules = [f"ip saddr {link_address(host.name, 0)} tcp dport {PORT} reject with tcp reset" for host in hosts]
+    rules = [f"ip saddr {link_address(host.name, 0)} tcp dport {PORT} {verdict}" for host in hosts]
     lab.witness.filter.add("backend", into=rules)
 
 
