@@ -343,6 +343,7 @@ part_short-cases() {
     count python3 tests/sync haproxy --first 4
     count tests/installed/consistency.py "is rewritten while"
     count tests/discovery.py "$VIPWARD" nginx+directory
+    count tests/installed/busy_site.py nginx+one-vip+deploy
 }
 
 part_chaos-fresh() { chaos --count 100; }
@@ -357,6 +358,13 @@ part_habits() {
     count tests/installed/upkeep.py
     build_program
     count tests/discovery.py "$VIPWARD"
+}
+
+part_busy-site() {
+    need_package_tools || { skip "the busy site" "required tools are missing (see above)"; return; }
+    prepared package/test || return 0
+    build_program
+    count tests/installed/busy_site.py
 }
 
 part_advice() {
