@@ -82,7 +82,7 @@ pub(crate) struct RawProbe {
     /// The time between probe requests. A shorter interval measures outages more precisely.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1min"))]
     pub interval: HumanDuration,
-    /// The request timeout.
+    /// The timeout of the probe's request. The TCP connection must also be established within 1s.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "10s"))]
     pub timeout: HumanDuration,
     /// The alarm `vip-unreachable` is raised when all probe requests have failed for this long.

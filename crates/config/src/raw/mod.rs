@@ -274,7 +274,8 @@ pub(super) struct RawCheck {
     /// The time between runs.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1h"))]
     pub interval: HumanDuration,
-    /// The timeout of one run. Default: 500ms, or `interval` if that is shorter.
+    /// The timeout of one run. Default: 500ms, or `interval` if that is shorter. A comparative HTTP check waits up to 5s,
+    /// or the longest `probe.timeout`, and counts a late success as neither failure nor success.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
     pub timeout: Option<HumanDuration>,
     /// Consecutive successes that mark the check as passing.
