@@ -151,9 +151,14 @@ async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
     }
     warn_about_hooks(config, Some(*me));
     kernel::check(config, Some(*me));
-    for warning in lvs::warnings(config, *me) {
+
+    let captured = crate::site::return_routes::captured(config);
+    for warning in
+        lvs::warnings(config, *me).into_iter().chain(captured.warnings.iter().map(String::as_str))
+    {
         err(format_args!("warning: lvs: {warning}"));
     }
+    captured.errors.iter().for_each(|error| findings.problem(error));
 
     let status = status_after_startup(&daemon).await;
     let is_discovered = site::check(config, *me, status.as_ref().ok(), &mut findings).await;

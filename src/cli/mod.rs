@@ -9,6 +9,7 @@ mod explain;
 mod help;
 mod import;
 mod init;
+mod lvs_drain;
 mod manual;
 mod network_refresh;
 mod operator;
@@ -262,6 +263,12 @@ enum Command {
         action: LvsAction,
         /// The server's `IP:PORT`, or `IP` for all its ports.
         server: String,
+        /// After a drain, wait until the server's connections through the master have ended.
+        #[arg(long)]
+        wait: bool,
+        /// With `--wait`, fail after this duration. The server stays drained.
+        #[arg(long, value_name = "D", value_parser = vipward_sys::duration::parse, default_value = "5m", requires = "wait")]
+        timeout: Duration,
         #[command(flatten)]
         daemon: OperatorArgs,
     },
@@ -506,7 +513,13 @@ pub fn main() -> ExitCode {
             let (node, on) = (node.name(), state == OnOff::On);
             send_command(&daemon, OperatorCommand::Maintenance(MaintenanceCommand { node, on }))
         }
-        Command::Lvs { action, server, daemon } => {
+        Command::Lvs { action: LvsAction::Drain, server, wait: true, timeout, daemon } => {
+            exit_or_report(block_on(lvs_drain::drain_and_wait(&daemon, server, timeout)))
+        }
+        Command::Lvs { wait: true, daemon, .. } => {
+            print::failure(daemon.json, "--wait applies only to `lvs drain`", Exit::Usage)
+        }
+        Command::Lvs { action, server, daemon, .. } => {
             let drain = action == LvsAction::Drain;
             send_command(&daemon, OperatorCommand::LvsDrain(LvsDrainCommand { server, drain }))
         }

@@ -12,17 +12,23 @@ use super::{DEFAULT_CONFIG, DEFAULT_SOCKET, Exit, SocketArgs, print};
 pub(super) struct OperatorArgs {
     /// Print JSON.
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
     #[command(flatten)]
-    daemon: SocketArgs,
+    pub(super) daemon: SocketArgs,
+}
+
+impl OperatorArgs {
+    pub(super) fn print_success(&self, message: &str) -> Exit {
+        match self.json {
+            true => print::json(&serde_json::json!({ "ok": true, "message": message })),
+            false => print::out(message),
+        }
+    }
 }
 
 pub(super) async fn send(args: &OperatorArgs, command: OperatorCommand) -> Exit {
     match Client::new(&args.daemon.socket()).order(&command).await {
-        Ok(message) if args.json => {
-            print::json(&serde_json::json!({ "ok": true, "message": message }))
-        }
-        Ok(message) => print::out(message),
+        Ok(message) => args.print_success(&message),
         Err(error) => print::failure(args.json, &error, exit_code(&error)),
     }
 }
@@ -67,7 +73,7 @@ pub(super) fn report_client_error(error: &ClientError) -> Exit {
     print::failure(false, format_args!("{error}{hint}"), exit_code(error))
 }
 
-fn exit_code(error: &ClientError) -> Exit {
+pub(super) fn exit_code(error: &ClientError) -> Exit {
     if is_no_daemon(error) { Exit::NoDaemon } else { Exit::Failed }
 }
 

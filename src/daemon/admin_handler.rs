@@ -137,7 +137,14 @@ impl AdminHandler {
                 preflight_warnings: &notes.warnings,
                 is_simulated: self.cloud.provider().ec2().is_some_and(Ec2::is_simulated),
                 remarks: known.as_ref().map_or(&[], |known| &known.remarks),
-                lvs: lvs.as_deref().map(lvs_status::document),
+                lvs: lvs.as_deref().map(|view| {
+                    // A former master's table still has the connections that the move has ended.
+                    let group = status.groups.iter().find(|group| Some(group.group) == view.group);
+                    let remaining = group
+                        .and_then(|group| group.master)
+                        .map(|master| self.directors.remaining(master));
+                    lvs_status::document(view, &remaining.unwrap_or_default())
+                }),
                 bridges: bridge::documents(&bridge, status.at),
                 drains: bridge::drains(&bridge),
             },

@@ -17,7 +17,7 @@ use vipward_admin::api::LvsDrainCommand;
 use vipward_admin::names::Names;
 use vipward_core::{AlarmName, Input, NodeId};
 use vipward_host::lvs::{
-    DrainMarks, Health, LvsStatus, ManagedService, OtherDirectors, ServiceName, Store,
+    DrainMarks, Health, LvsStatus, ManagedService, OtherDirectors, Protocol, ServiceName, Store,
 };
 use vipward_transport::{Fetcher, IncomingQuery, PeerQuery, QueryRefusal};
 
@@ -36,6 +36,9 @@ const DISAGREEMENT_DELAY: Duration = Duration::from_secs(60);
 /// The maximum number of problems in the alarm's message.
 const MAX_PROBLEMS: usize = 5;
 
+/// The number of connections that each drained server still has through one director.
+pub(super) type Remaining = BTreeMap<SocketAddr, u32>;
+
 /// The state that a director shares with the others.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
@@ -43,6 +46,7 @@ struct Summary {
     marks: DrainMarks,
     /// By service, a digest of the servers that are up. Services with unchecked servers are omitted.
     up: BTreeMap<String, u64>,
+    remaining: Remaining,
     /// Why the marks in the query have not been stored or applied.
     error: Option<String>,
 }
@@ -55,6 +59,8 @@ pub(super) struct Directors {
     pub(super) view: watch::Receiver<Option<Arc<LvsStatus>>>,
     pub(super) fetcher: Fetcher,
     pub(super) names: watch::Receiver<Arc<Names>>,
+    /// The counts that each other director has last reported.
+    pub(super) reported: watch::Sender<BTreeMap<NodeId, Remaining>>,
 }
 
 impl Directors {
@@ -126,7 +132,12 @@ impl Directors {
             error = self.applied(&marks).await.err();
         }
 
-        let summary = Summary { marks: self.store.marks(), up: self.digests(), error };
+        let summary = Summary {
+            marks: self.store.marks(),
+            up: self.digests(),
+            remaining: self.remaining_here(),
+            error,
+        };
         let body = serde_json::to_vec(&summary).unwrap_or_default();
         let rest = body.get(usize::try_from(offset).unwrap_or(usize::MAX)..).unwrap_or_default();
         request.chunk(u64::try_from(body.len()).unwrap_or(u64::MAX), rest);
@@ -185,6 +196,8 @@ impl Directors {
     }
 
     async fn exchange(&self, peer: NodeId, marks: &str) -> Result<Summary, String> {
+        self.reported.send_modify(|reported| drop(reported.remove(&peer)));
+
         let mut session = self.fetcher.session(peer);
         let body = timeout(EXCHANGE_TIMEOUT, session.lvs(marks)).await;
         let body = body.map_err(|_| format!("no response within {EXCHANGE_TIMEOUT:?}"))?;
@@ -193,6 +206,8 @@ impl Directors {
         let summary: Summary =
             serde_json::from_slice(&body).map_err(|error| format!("invalid response: {error}"))?;
         self.store.merge(&summary.marks);
+        self.reported
+            .send_modify(|reported| drop(reported.insert(peer, summary.remaining.clone())));
         Ok(summary)
     }
 
@@ -225,6 +240,34 @@ impl Directors {
         let affected =
             view.managed.iter().filter(|it| it.servers.iter().any(|it| is_selected(it.address)));
         affected.filter_map(|service| view.drain_obstacles.get(&service.name)).next().cloned()
+    }
+
+    /// The connections through `director`; empty if they are unknown.
+    pub(super) fn remaining(&self, director: NodeId) -> Remaining {
+        if director == self.names.borrow().me {
+            return self.remaining_here();
+        }
+        self.reported.borrow().get(&director).cloned().unwrap_or_default()
+    }
+
+    fn remaining_here(&self) -> Remaining {
+        let Some(view) = self.view.borrow().clone() else { return Remaining::new() };
+        let drained = view
+            .managed
+            .iter()
+            .flat_map(|service| &service.servers)
+            .filter(|server| server.drained);
+        let mut remaining: Remaining = drained.map(|server| (server.address, 0)).collect();
+
+        for service in &view.services {
+            // The kernel counts a UDP flow as inactive until it expires.
+            let is_udp = matches!(service.name, ServiceName::At(Protocol::Udp, _));
+            for server in &service.servers {
+                let open = if is_udp { server.inactive } else { server.active };
+                remaining.entry(server.at).and_modify(|count| *count = count.saturating_add(open));
+            }
+        }
+        remaining
     }
 
     fn digests(&self) -> BTreeMap<String, u64> {

@@ -7,6 +7,8 @@ use vipward_admin::api::{LvsDocument, LvsServerDocument, LvsServiceDocument};
 use vipward_admin::telemetry::{LvsServiceLoad, Metrics};
 use vipward_host::lvs::{Health, LvsStatus, ManagedService, Server, Service, ServiceName};
 
+use super::lvs_directors::Remaining;
+
 /// The kernel's services, each with its managed state if it has one.
 fn services(view: &LvsStatus) -> impl Iterator<Item = (&Service, Option<&ManagedService>)> {
     let managed: BTreeMap<ServiceName, &ManagedService> =
@@ -15,7 +17,7 @@ fn services(view: &LvsStatus) -> impl Iterator<Item = (&Service, Option<&Managed
 }
 
 /// Builds the LVS section of `status --json`.
-pub(super) fn document(view: &LvsStatus) -> LvsDocument {
+pub(super) fn document(view: &LvsStatus, remaining: &Remaining) -> LvsDocument {
     let services = services(view).map(|(service, managed)| LvsServiceDocument {
         name: service.name.to_string(),
         scheduler: service.scheduler.clone(),
@@ -24,20 +26,25 @@ pub(super) fn document(view: &LvsStatus) -> LvsDocument {
         connections_per_second: service.connections_per_second,
         bytes_in_per_second: service.bytes_in_per_second,
         bytes_out_per_second: service.bytes_out_per_second,
-        servers: servers(service, managed),
+        servers: servers(service, managed, remaining),
     });
 
     LvsDocument {
         connections: view.connections(),
         synced: view.synced,
         followed: None,
+        delivered: None,
         remark: view.remark.clone(),
         services: services.collect(),
     }
 }
 
 /// The servers in the kernel, and the declared ones that are not.
-fn servers(service: &Service, managed: Option<&ManagedService>) -> Vec<LvsServerDocument> {
+fn servers(
+    service: &Service,
+    managed: Option<&ManagedService>,
+    remaining: &Remaining,
+) -> Vec<LvsServerDocument> {
     let blank =
         |at: SocketAddr| LvsServerDocument { address: at.to_string(), ..Default::default() };
     let mut servers: BTreeMap<SocketAddr, LvsServerDocument> = BTreeMap::new();
@@ -54,6 +61,7 @@ fn servers(service: &Service, managed: Option<&ManagedService>) -> Vec<LvsServer
         let document = servers.entry(server.address).or_insert_with(|| blank(server.address));
         document.state = Some(server.health.as_str().to_owned());
         document.drained = server.drained;
+        document.remaining = remaining.get(&server.address).copied().filter(|_| server.drained);
         document.reason = server.reason.as_deref().map(str::to_owned);
     }
 

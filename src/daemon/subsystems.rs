@@ -104,6 +104,7 @@ impl Subsystems {
 
         let lvs = lvs::spawn(context, config, observer);
         let directors = Directors {
+            reported: watch::Sender::default(),
             store: lvs.store.clone(),
             others: lvs.other_directors(),
             view: lvs.view.clone(),

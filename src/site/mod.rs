@@ -8,6 +8,7 @@ pub(crate) mod container;
 pub(crate) mod fit;
 mod gaps;
 pub(crate) mod probe;
+pub(crate) mod return_routes;
 pub(crate) mod service_unit;
 pub(crate) mod sync;
 mod text;

@@ -83,10 +83,20 @@ pub enum LvsProtocol {
 pub enum LvsForward {
     /// NAT.
     Nat,
+    /// NAT that also translates the client's address, so that replies need no route through the director.
+    FullNat,
     /// Direct routing.
     Direct,
     /// IP-in-IP.
     Tunnel,
+}
+
+impl LvsForward {
+    /// Whether the director translates the destination, and therefore forwards the replies.
+    #[must_use]
+    pub fn is_nat(self) -> bool {
+        matches!(self, Self::Nat | Self::FullNat)
+    }
 }
 
 /// What happens to a real server that must get no new connections.
@@ -126,6 +136,30 @@ pub struct LvsService {
     pub on_up: Option<Vec<String>>,
     /// The hook for the service going down.
     pub on_down: Option<Vec<String>>,
+}
+
+impl LvsService {
+    /// Whether any server, including the sorry server, has this forwarding method.
+    #[must_use]
+    pub fn uses(&self, forward: LvsForward) -> bool {
+        self.servers.iter().chain(&self.sorry_server).any(|server| server.forward == forward)
+    }
+}
+
+impl crate::Lvs {
+    /// Whether any declared service has this forwarding method.
+    #[must_use]
+    pub fn uses(&self, forward: LvsForward) -> bool {
+        self.services.iter().any(|service| service.uses(forward))
+    }
+
+    /// Whether no packet leaves a director with a client's address, so that no connection can survive a move.
+    #[must_use]
+    pub fn uses_only_full_nat(&self) -> bool {
+        self.file.is_none()
+            && !self.services.is_empty()
+            && self.services.iter().all(|service| service.uses(LvsForward::FullNat))
+    }
 }
 
 /// A real server of a managed service.

@@ -86,3 +86,13 @@ impl Check {
         )
     }
 }
+
+impl crate::Group {
+    /// For each Elastic IP, the private address at which it arrives on `node`; `None` for the primary address.
+    pub fn elastic_arrivals(&self, node: &str) -> impl Iterator<Item = Option<IpAddr>> {
+        self.current_addresses().filter_map(move |(_, address)| {
+            let Address::ElasticIp { private_ip, .. } = address else { return None };
+            Some(private_ip.get(node).copied().map(IpAddr::V4))
+        })
+    }
+}

@@ -1,20 +1,21 @@
 //! The part of `vipward check --cloud` that compares the LVS services with what a VPC can deliver.
 
+use std::net::{IpAddr, SocketAddr};
+
 use vipward_config::{Address, Config, Lvs, LvsForward, LvsServiceName};
 use vipward_core::NodeId;
 
 /// Warnings for a director on EC2. The preflight tests the source/destination check.
 pub(super) fn warnings(config: &Config, me: NodeId) -> Vec<&'static str> {
-    let Some(Lvs { group, services, .. }) = config.lvs_of(me) else { return Vec::new() };
+    let Some(lvs @ Lvs { group, services, .. }) = config.lvs_of(me) else { return Vec::new() };
     let addresses = config.groups.get(group.index()).map_or(&[][..], |group| &group.addresses);
     let is_ec2 = |it: &Address| !matches!(it, Address::Announced { .. } | Address::Command { .. });
     if !addresses.iter().any(is_ec2) {
         return Vec::new();
     }
 
-    let uses = |forward| services.iter().flat_map(|it| &it.servers).any(|it| it.forward == forward);
     let (nat, direct) =
-        (uses(LvsForward::Nat), uses(LvsForward::Direct) || uses(LvsForward::Tunnel));
+        (lvs.uses(LvsForward::Nat), lvs.uses(LvsForward::Direct) || lvs.uses(LvsForward::Tunnel));
     let has_private_vip = services.iter().any(|service| match service.name {
         LvsServiceName::At(_, at) => addresses.iter().any(|it| it.ip() == Some(at.ip())),
         LvsServiceName::Mark(_) | LvsServiceName::Mark6(_) => false,
@@ -24,6 +25,11 @@ pub(super) fn warnings(config: &Config, me: NodeId) -> Vec<&'static str> {
     });
 
     let warnings = [
+        (
+            lacks_service(config, lvs, me),
+            "no declared service has the address at which the Elastic IP arrives, so its clients depend on your own \
+             translation; otherwise, use address = \"self:PORT\"",
+        ),
         (
             nat && has_private_vip && !has_client_route,
             "clients inside the VPC are not served, because the VPC's local route takes the real servers' replies \
@@ -46,6 +52,28 @@ pub(super) fn warnings(config: &Config, me: NodeId) -> Vec<&'static str> {
         ),
     ];
     warnings.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+}
+
+/// Whether an Elastic IP arrives at an address for which no service is declared.
+fn lacks_service(config: &Config, lvs: &Lvs, me: NodeId) -> bool {
+    let Some((group, node)) =
+        config.groups.get(lvs.group.index()).zip(config.nodes.get(me.index()))
+    else {
+        return false;
+    };
+    let arrivals: Vec<_> = group.elastic_arrivals(&node.name).collect();
+
+    let is_served = |arrival: &Option<IpAddr>| {
+        let is_self = arrival.is_none() || !arrivals.contains(&None);
+        lvs.services.iter().any(|service| match service.name {
+            LvsServiceName::At(_, at) if at.ip().is_unspecified() => is_self,
+            LvsServiceName::At(_, at) => {
+                Some(at.ip()) == arrival.or(node.links.first().map(SocketAddr::ip))
+            }
+            LvsServiceName::Mark(_) | LvsServiceName::Mark6(_) => true,
+        })
+    };
+    !lvs.services.is_empty() && !arrivals.iter().all(is_served)
 }
 
 #[cfg(test)]

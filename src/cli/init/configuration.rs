@@ -1,9 +1,6 @@
 //! Renders a plan as `vipward.toml`, omitting defaults.
 
-use std::net::{IpAddr, SocketAddr};
-
 use vipward_manifest::toml_string as quoted;
-use vipward_sys::http::HttpTarget;
 
 use super::groups::Group;
 use super::plan::{Node, Plan};
@@ -43,7 +40,7 @@ pub(super) fn render(plan: &Plan) -> String {
     tables.extend(plan.service.checks.iter().map(CheckTable::to_toml));
     match &plan.service.files {
         Some(files) => tables.push(format!("[consistency]\n{}", files.to_toml())),
-        None => tables.extend(lvs(plan)),
+        None => tables.extend(super::lvs::tables(plan)),
     }
 
     format!("{}\n", tables.join("\n\n"))
@@ -123,46 +120,4 @@ fn route(destination: &str, tables: &[String]) -> String {
     let tables: Vec<String> = tables.iter().map(|table| quoted(table)).collect();
     let (destination, tables) = (quoted(destination), tables.join(", "));
     format!("kind = \"route\", destination = {destination}, route_tables = [{tables}]")
-}
-
-/// The LVS services. They are part of `vipward.toml`, which the consistency check always compares.
-fn lvs(plan: &Plan) -> Vec<String> {
-    let mut tables = Vec::new();
-    if plan.synchronizes_connections() {
-        tables.push("[lvs]\nsync = true".to_owned());
-    }
-
-    let server = |address: &String| format!("  {{ address = {} }},\n", quoted(address));
-    let servers: String = plan.real_servers.iter().map(server).collect();
-    let check = plan
-        .health_url
-        .as_deref()
-        .map_or("tcp = true".to_owned(), |url| server_check(url, plan.port));
-
-    for vip in plan.vips() {
-        let address = match vip.local_ip() {
-            Some(ip) => SocketAddr::new(ip, plan.port).to_string(),
-            None => format!("self:{}", plan.port),
-        };
-        tables.push(format!(
-            "[[lvs.services]]\naddress = \"{address}\"\nchecks = [{{ {check} }}]\nservers = [\n{servers}]"
-        ));
-    }
-    tables
-}
-
-/// The keys that request `url` from each real server. The service's port means each server's own port.
-fn server_check(url: &str, service_port: u16) -> String {
-    // A bare path is valid as it is, and the configuration parser reports anything else.
-    let Ok(target) = url.parse::<HttpTarget>() else { return format!("http = {}", quoted(url)) };
-
-    let scheme = if target.is_https() { "https" } else { "http" };
-    let mut keys = vec![format!("{scheme} = {}", quoted(target.path()))];
-    if target.port() != service_port {
-        keys.push(format!("port = {}", target.port()));
-    }
-
-    let is_name = |host: &&str| *host != "localhost" && host.parse::<IpAddr>().is_err();
-    keys.extend(target.host().filter(is_name).map(|host| format!("host = {}", quoted(host))));
-    keys.join(", ")
 }

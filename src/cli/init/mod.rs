@@ -13,6 +13,7 @@ mod groups;
 mod host;
 mod install;
 mod instance_ids;
+mod lvs;
 mod next_steps;
 mod options;
 mod plan;

@@ -22,6 +22,9 @@ pub(super) fn preparations(
                 .to_owned(),
         );
     }
+    steps.extend(plan.uses_full_nat().then(|| {
+        "Install nftables on each load balancer, because full NAT requires it.".to_owned()
+    }));
     steps
 }
 

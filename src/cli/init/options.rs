@@ -47,9 +47,10 @@ pub(super) struct ClusterArgs {
     /// The load balancer software. Default: each one that is accepting clients, or else nginx.
     #[arg(long, value_name = "SOFTWARE", ignore_case = true)]
     pub(super) balancer: Option<Balancer>,
-    /// The load balancer's main TCP port on the host. Default: one on which it is listening, or else 80.
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
-    pub(super) port: Option<u16>,
+    /// The load balancer's main TCP port on the host. Default: one on which it is listening, or else 80. With
+    /// `--balancer lvs`, all TCP ports, separated by commas.
+    #[arg(long = "port", value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) ports: Vec<u16>,
     /// The host's directory with the load balancer's configuration, or `none` to compare no files. Default: the files
     /// that the running load balancer uses.
     #[arg(long, value_name = "DIR")]
@@ -61,7 +62,8 @@ pub(super) struct ClusterArgs {
     /// With `--balancer lvs`, the real servers, each as IP or IP:PORT.
     #[arg(long, value_name = "SERVER,...", value_delimiter = ',', value_parser = values::real_server)]
     pub(super) real_servers: Vec<String>,
-    /// With `--balancer lvs` on EC2, the real servers' route tables. Their default route will point to the master.
+    /// With `--balancer lvs` on EC2, the real servers' route tables. Their default route will point to the master, and
+    /// the servers see the clients' addresses. Default: full NAT, which needs no route, and supports only IPv4.
     #[arg(long, value_name = "rtb-ID,...", value_delimiter = ',', value_parser = values::route_table)]
     pub(super) route_tables: Vec<String>,
     /// With `--route-tables`, the VPC's subnets that have clients. Their routes will also point to the master.
@@ -87,7 +89,7 @@ impl ClusterArgs {
             (self.vips.is_empty(), "--vip"),
             (self.lacks_region(), "--region"),
             (self.lacks_real_servers(), "--real-servers"),
-            (self.needs_route_tables() && self.route_tables.is_empty(), "--route-tables"),
+            (self.lacks_route_tables(), "--route-tables"),
         ];
         options.into_iter().filter_map(|(is_missing, name)| is_missing.then_some(name)).collect()
     }
@@ -111,15 +113,19 @@ impl ClusterArgs {
         self.balancer == Some(Balancer::Lvs) && self.real_servers.is_empty()
     }
 
-    /// With NAT, the real servers' replies must pass through the master, so their route moves with the VIP.
-    pub(super) fn needs_route_tables(&self) -> bool {
+    /// Full NAT, which needs no return routes, does not support IPv6.
+    pub(super) fn lacks_route_tables(&self) -> bool {
+        self.is_lvs_on_ec2() && self.route_tables.is_empty() && self.vips.iter().any(Vip::is_ipv6)
+    }
+
+    pub(super) fn is_lvs_on_ec2(&self) -> bool {
         self.balancer == Some(Balancer::Lvs) && self.has_ec2_vip()
     }
 
     /// Clients of a private VIP are usually in the VPC, whose local route overrides the default route.
     pub(super) fn lacks_client_subnets(&self) -> bool {
         let is_private = self.vips.iter().any(|vip| vip.local_ip().is_some());
-        self.needs_route_tables() && is_private && self.client_subnets.is_empty()
+        !self.route_tables.is_empty() && is_private && self.client_subnets.is_empty()
     }
 
     pub(super) fn instances(&self) -> Vec<String> {
@@ -149,7 +155,7 @@ impl ClusterArgs {
     }
 
     pub(super) fn service_url(&self, ip: IpAddr) -> Option<HttpTarget> {
-        let port = self.port.unwrap_or(DEFAULT_PORT);
+        let port = self.ports.first().copied().unwrap_or(DEFAULT_PORT);
         let scheme = match port {
             80 | 8080 => "http",
             443 | 8443 => "https",
@@ -223,8 +229,10 @@ impl ClusterArgs {
             return Ok(());
         } else if vips().any(Vip::is_range) {
             "with LVS, a route's destination must be a single address"
-        } else if vips().any(|it| !it.private_ips().is_empty()) {
-            "with LVS, init can bind an Elastic IP only to the primary addresses (docs/lvs.md, NAT with an Elastic IP)"
+        } else if vips().any(Vip::uses_primary_address)
+            && vips().any(|vip| !vip.private_ips().is_empty())
+        {
+            "with LVS, several Elastic IPs must all have private addresses: elastic-ip=eipalloc-ID,IP,IP"
         } else if vips().any(Vip::is_ipv6) && !vips().all(Vip::is_ipv6) {
             "with LVS, all VIPs must have the address family of the real servers"
         } else {

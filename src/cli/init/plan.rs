@@ -1,5 +1,6 @@
 //! The cluster that the options describe, with every node named and every instance ID resolved.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
@@ -24,6 +25,7 @@ pub(super) struct Plan {
     pub(super) is_balancer_given: bool,
     pub(super) port: u16,
     pub(super) given_port: Option<u16>,
+    pub(super) lvs_ports: BTreeSet<u16>,
     pub(super) config_dir: Option<ConfigDir>,
     pub(super) service: Service,
     pub(super) health_url: Option<String>,
@@ -52,11 +54,11 @@ impl Plan {
     /// Checks the constraints that the configuration parser could not explain in terms of options. `interfaces` are
     /// those that EC2 reports for the instance IDs in `args`.
     pub(super) fn new(args: ClusterArgs, interfaces: &[PrimaryInterface]) -> Result<Self, String> {
-        if !args.route_tables.is_empty() && !args.needs_route_tables() {
+        if !args.route_tables.is_empty() && !args.is_lvs_on_ec2() {
             return Err("--route-tables requires --balancer lvs and a cloud VIP".to_owned());
         }
-        if !args.client_subnets.is_empty() && !args.needs_route_tables() {
-            return Err("--client-subnets requires --balancer lvs and a cloud VIP".to_owned());
+        if !args.client_subnets.is_empty() && args.route_tables.is_empty() {
+            return Err("--client-subnets requires --balancer lvs and --route-tables".to_owned());
         }
         if args.seamless && !args.can_bridge() {
             return Err(
@@ -78,7 +80,20 @@ impl Plan {
             return Err("--real-servers requires --balancer lvs".to_owned());
         }
 
-        let port = args.port.unwrap_or(DEFAULT_PORT);
+        if args.ports.len() > 1 && balancer != Balancer::Lvs {
+            return Err(
+                "--port takes several ports only with --balancer lvs; the others are discovered"
+                    .to_owned(),
+            );
+        }
+        if args.ports.len() > 1
+            && args.real_servers.iter().any(|server| server.parse::<SocketAddr>().is_ok())
+        {
+            return Err("with several ports, give --real-servers without a port".to_owned());
+        }
+
+        let given_port = args.ports.first().copied();
+        let port = given_port.unwrap_or(DEFAULT_PORT);
         let plan = Self {
             seamless: args.can_bridge().then_some(args.seamless),
             groups: groups::plan(&args)?,
@@ -89,7 +104,8 @@ impl Plan {
             balancer,
             is_balancer_given: args.balancer.is_some(),
             port,
-            given_port: args.port,
+            given_port,
+            lvs_ports: args.ports.into_iter().chain([port]).collect(),
             config_dir: args.config_dir,
             service: Service::default(),
             health_url: args.health_url,
@@ -119,9 +135,14 @@ impl Plan {
         self.vips().any(Vip::is_ipv6)
     }
 
+    pub(super) fn uses_full_nat(&self) -> bool {
+        self.balancer == Balancer::Lvs && self.is_ec2() && self.server_tables.is_empty()
+    }
+
     /// LVS connections can be synchronized only between two directors that have the same service addresses.
     pub(super) fn synchronizes_connections(&self) -> bool {
         self.balancer == Balancer::Lvs
+            && !self.uses_full_nat()
             && self.balancers.len() == 2
             && self.vips().all(|it| it.local_ip().is_some())
     }

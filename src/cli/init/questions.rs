@@ -91,10 +91,12 @@ impl Dialogue<'_> {
                 list(text, values::real_server).map(|it| args.real_servers = it)
             })?;
         }
-        if self.args.needs_route_tables() && self.args.route_tables.is_empty() {
-            let question = "The real servers' route tables, whose default route will point to the master (rtb-ID,...)";
-            self.ask(question, None, |args, text| {
-                list(text, values::route_table).map(|it| args.route_tables = it)
+        if self.args.is_lvs_on_ec2() && self.args.route_tables.is_empty() {
+            let question = "To let the real servers see the clients' addresses, their route tables (rtb-ID,...)";
+            let default = (!self.args.lacks_route_tables()).then_some("none");
+            self.ask(question, default, |args, text| match Some(text) == default {
+                true => Ok(()),
+                false => list(text, values::route_table).map(|tables| args.route_tables = tables),
             })?;
         }
         if self.args.lacks_client_subnets() {
@@ -106,12 +108,22 @@ impl Dialogue<'_> {
             })?;
         }
 
-        if self.args.port.is_none() {
+        if self.args.ports.is_empty() {
             let default = host.port.unwrap_or(DEFAULT_PORT).to_string();
-            self.ask("The service's TCP port", Some(&default), |args, text| {
-                let port: NonZeroU16 =
-                    text.parse().map_err(|_| "enter a number from 1 to 65535")?;
-                args.port = Some(port.get());
+            let is_lvs = self.args.balancer == Some(Balancer::Lvs);
+            let question = if is_lvs {
+                "The service's TCP ports (separated by commas)"
+            } else {
+                "The service's TCP port"
+            };
+            self.ask(question, Some(&default), |args, text| {
+                let port = |text: &str| {
+                    text.trim()
+                        .parse()
+                        .map(NonZeroU16::get)
+                        .map_err(|_| "enter a number from 1 to 65535".to_owned())
+                };
+                args.ports = if is_lvs { list(text, port)? } else { vec![port(text)?] };
                 Ok(())
             })?;
         }
@@ -121,7 +133,6 @@ impl Dialogue<'_> {
     fn secondary_addresses(&mut self, host: &HostFacts) -> Result<(), String> {
         if let Some(ip) = &host.public_ip
             && self.args.vips.iter().any(Vip::uses_primary_address)
-            && self.args.balancer != Some(Balancer::Lvs)
         {
             let question = format!(
                 "The Elastic IP would displace this node's public IP {ip}, unless it is bound to a secondary address.\n\

@@ -31,6 +31,8 @@ pub(super) struct Service {
     /// `None` for LVS, whose configuration is part of `vipward.toml`.
     pub(super) files: Option<Recommendation>,
     pub(super) ports: Ports,
+    /// The real servers of LVS that have passed an HTTP check.
+    pub(super) http_servers: BTreeSet<String>,
     /// What was discovered; `None` if the settings are assumed.
     pub(super) summary: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -65,7 +67,10 @@ impl Service {
     /// The settings for what is running on the load balancer `me`, if this machine is one. `config` has the assumed ones.
     pub(super) fn fitted(plan: &Plan, config: &Config, me: Option<NodeId>) -> Result<Self, String> {
         let mut service = Self::assumed(plan);
-        let Some(proxy) = plan.balancer.proxy() else { return Ok(service) };
+        let Some(proxy) = plan.balancer.proxy() else {
+            super::lvs::fit(&mut service, plan, config, me.is_some());
+            return Ok(service);
+        };
         let Some(me) = me else {
             service.add_queue_check(plan, proxy, &[]);
             service.state_assumptions(proxy, "this machine is not one of the load balancers");

@@ -14,7 +14,6 @@ const DROP_IN: &str = include_str!("../../../config/kernel-addresses.conf");
 const MODULES_PATH: &str = "/etc/modules-load.d/vipward-lvs.conf";
 const SYSCTL_PATH: &str = "/etc/sysctl.d/60-vipward-lvs.conf";
 const SYSCTLS: &str = "\
-net.ipv4.vs.sloppy_tcp = 1
 net.ipv4.vs.expire_nodest_conn = 1
 net.ipv4.vs.expire_quiescent_template = 1
 net.ipv4.vs.sync_threshold = 2 0
@@ -40,10 +39,17 @@ pub(super) fn files(config: &Config, me: Option<NodeId>) -> Vec<(&'static Path, 
     {
         let mut servers =
             lvs.services.iter().flat_map(|it| it.servers.iter().chain(&it.sorry_server));
-        let uses_nat = servers.any(|it| it.forward == LvsForward::Nat && it.address.is_ipv4());
-        let forwarding = if uses_nat { "net.ipv4.ip_forward = 1\n" } else { "" };
+        let uses_nat = servers.any(|it| it.forward.is_nat() && it.address.is_ipv4());
+        let optional = [
+            (uses_nat, "net.ipv4.ip_forward = 1\n"),
+            (lvs.uses(LvsForward::FullNat), "net.ipv4.vs.conntrack = 1\n"),
+            (!lvs.uses_only_full_nat(), "net.ipv4.vs.sloppy_tcp = 1\n"),
+        ];
+        let chosen: String =
+            optional.into_iter().filter_map(|(applies, line)| applies.then_some(line)).collect();
+
         files.push((Path::new(MODULES_PATH), "ip_vs\nvxlan\n".to_owned()));
-        files.push((Path::new(SYSCTL_PATH), format!("{forwarding}{SYSCTLS}")));
+        files.push((Path::new(SYSCTL_PATH), format!("{chosen}{SYSCTLS}")));
     }
     files
 }

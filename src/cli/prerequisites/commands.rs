@@ -116,10 +116,10 @@ impl Prerequisites<'_> {
             self.on_interface("modify-network-interface-attribute", node, "--no-source-dest-check")
         };
 
-        // An LVS director forwards its clients' packets, whatever the kind of its VIP.
-        let is_forwarded: fn(&Address) -> bool = match self.config.lvs {
-            Some(_) => |it| is_route(it) || is_on_interface(it),
-            None => is_route,
+        // An LVS director forwards its clients' packets, whatever the kind of its VIP, unless it translates their source.
+        let is_forwarded: fn(&Address) -> bool = match &self.config.lvs {
+            Some(lvs) if !lvs.uses_only_full_nat() => |it| is_route(it) || is_on_interface(it),
+            Some(_) | None => is_route,
         };
         let mut commands: Vec<String> = self.owners(is_forwarded).map(disable_check).collect();
 

@@ -1,12 +1,19 @@
 //! The traffic that firewalls must allow.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use vipward_config::{LvsProtocol, LvsServiceName};
+use vipward_config::{LvsForward, LvsProbe, LvsProtocol, LvsServiceName};
 use vipward_sys::http::HttpTarget;
 
 use super::Prerequisites;
-use crate::site::Ports;
+use crate::site::{Ports, port_ranges};
+
+const FROM_DIRECTORS: &str = "from the load balancers to the real servers";
+const FROM_CLIENTS: &str =
+    "from the clients' addresses to the real servers, also in the load balancers' OUTPUT chain";
+const REPLIES: &str =
+    "in replies from the real servers to any address, through the load balancers' FORWARD chain";
+const PATH_MTU: &str = "ICMP \"fragmentation needed\" or \"packet too big\" to the load balancers and the real servers";
 
 impl Prerequisites<'_> {
     pub(super) fn firewall_step(&self, service: &Ports) -> String {
@@ -14,8 +21,13 @@ impl Prerequisites<'_> {
         let firewalls =
             if is_cloud { "security groups and host firewalls" } else { "your firewalls" };
 
-        let mut rules =
-            [self.peer_rules(), self.client_rules(service), self.api_rules(is_cloud)].concat();
+        let mut rules = [
+            self.peer_rules(),
+            self.client_rules(service),
+            self.real_server_rules(),
+            self.api_rules(is_cloud),
+        ]
+        .concat();
         let mut seen = BTreeSet::new();
         rules.retain(|rule| seen.insert(rule.clone()));
         format!("Allow this traffic in {firewalls}:\n  {}", rules.join("\n  "))
@@ -37,6 +49,10 @@ impl Prerequisites<'_> {
                 "UDP {} between the load balancers (LVS connection synchronization)",
                 lvs.port
             ));
+            rules.push(
+                "UDP 8848 in and out of the interface vipward-sync (the same, inside its tunnel)"
+                    .to_owned(),
+            );
         }
         rules
     }
@@ -74,6 +90,58 @@ impl Prerequisites<'_> {
         rules
     }
 
+    fn real_server_rules(&self) -> Vec<String> {
+        let mut ports: BTreeMap<(&str, &str), BTreeSet<u16>> = BTreeMap::new();
+        let mut allow =
+            |protocol, port, path| ports.entry((path, protocol)).or_default().insert(port);
+
+        for service in self.config.lvs.iter().flat_map(|lvs| &lvs.services) {
+            let protocol = match service.name {
+                LvsServiceName::At(LvsProtocol::Udp, _) => "UDP",
+                LvsServiceName::At(LvsProtocol::Sctp, _) => "SCTP",
+                LvsServiceName::At(LvsProtocol::Tcp, _)
+                | LvsServiceName::Mark(_)
+                | LvsServiceName::Mark6(_) => "TCP",
+            };
+
+            for server in service.servers.iter().chain(&service.sorry_server) {
+                let port = server.address.port();
+                allow(
+                    protocol,
+                    port,
+                    if server.forward == LvsForward::FullNat {
+                        FROM_DIRECTORS
+                    } else {
+                        FROM_CLIENTS
+                    },
+                );
+                if server.forward.is_nat() {
+                    allow(protocol, port, REPLIES);
+                }
+
+                for check in &server.checks {
+                    match &check.probe {
+                        LvsProbe::Tcp(address) => allow("TCP", address.port(), FROM_DIRECTORS),
+                        LvsProbe::Http(target) => allow("TCP", target.port(), FROM_DIRECTORS),
+                        LvsProbe::Command(..) => continue,
+                    };
+                }
+            }
+        }
+
+        let mut rules = Vec::new();
+        for ((path, protocol), ports) in ports {
+            let ports = if ports.contains(&0) {
+                "on the service's ports".to_owned()
+            } else {
+                port_ranges(&ports).join(", ")
+            };
+            rules.push(format!("{protocol} {ports} {path}"));
+        }
+        rules.extend((!rules.is_empty()).then(|| PATH_MTU.to_owned()));
+        rules
+    }
+
     fn api_rules(&self, is_cloud: bool) -> Vec<String> {
         let config = self.config;
         let cloud = is_cloud.then(|| config.cloud.endpoint_url());
@@ -88,6 +156,9 @@ impl Prerequisites<'_> {
         };
         let mut rules: Vec<String> = cloud.into_iter().chain(arbiter).map(rule).collect();
 
+        if self.ec2_addresses().next().is_some() {
+            rules.push("DNS, and TCP 80 to the instance metadata service, if the load balancers filter their output".to_owned());
+        }
         if !config.webhooks.is_empty() {
             rules.push("TCP from all nodes to the port of each webhook's URL".to_owned());
         }

@@ -165,17 +165,15 @@ fn write_group(text: &mut String, group: &GroupDocument) -> std::fmt::Result {
 /// Writes the state of LVS in this machine's kernel.
 fn write_lvs(text: &mut String, lvs: &LvsDocument) -> std::fmt::Result {
     write!(text, "\nlvs: {} connections", lvs.connections)?;
-    match (lvs.synced, &lvs.followed) {
-        (Some(false), _) => write!(text, ", {BAD}not synchronized to the other director{BAD:#}")?,
-        (Some(true), Some(sync)) => {
-            write!(
-                text,
-                ", {} of the {} through {} synchronized",
-                sync.known, sync.of, sync.master
-            )?;
-        }
-        (Some(true), None) => write!(text, ", synchronized to the other director")?,
-        (None, _) => {}
+    if lvs.synced == Some(false) {
+        write!(text, ", {BAD}not synchronized{BAD:#}")?;
+    }
+    if let Some(sync) = lvs.progress() {
+        write!(
+            text,
+            ", {} has received {} of the {} through {}",
+            sync.standby, sync.known, sync.of, sync.master
+        )?;
     }
     writeln!(text)?;
 

@@ -4,6 +4,7 @@ mod bridge;
 #[cfg(test)]
 pub(super) mod fixture;
 mod long;
+mod lvs;
 mod short;
 mod watch;
 

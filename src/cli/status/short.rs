@@ -146,8 +146,9 @@ fn roles(groups: &[GroupDocument]) -> String {
     }
 }
 
-/// The nodes that their next reboot would quarantine.
+/// Unused real servers, the nodes that their next reboot would quarantine, and gaps in the settings.
 pub(super) fn write_warnings(page: &mut String, status: &StatusDocument) -> fmt::Result {
+    super::lvs::write_unused_servers(page, status)?;
     for warning in status.reboot_warnings.iter().map(|it| &it.message).chain(&status.site_warnings)
     {
         writeln!(page, "\n{BAD}warning{BAD:#}: {warning}")?;

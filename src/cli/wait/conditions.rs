@@ -10,7 +10,7 @@ use serde::Serialize;
 use vipward_admin::api::{CheckDocument, GroupDocument, StatusDocument, SuccessorDocument};
 use vipward_core::{CheckState, Clearance, Level, Standing};
 
-use super::STABLE_PERIOD;
+use super::{STABLE_PERIOD, lvs_sync};
 
 /// A requirement for continuing with the next node. The names are a stable interface.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
@@ -41,6 +41,8 @@ pub(super) enum Condition {
     Standby,
     /// No drill is running.
     Drill,
+    /// A restarted LVS director has received the master's connections.
+    LvsSync,
 }
 
 /// A condition that does not hold, and the reason.
@@ -66,6 +68,7 @@ pub(super) fn unmet(status: &StatusDocument, waited: Duration, allow_errors: boo
         (Condition::Quorum, missing_votes(status, waited)),
         (Condition::Eligible, not_ready(status)),
         (Condition::Drill, drill),
+        (Condition::LvsSync, lvs_sync::awaited(status)),
         (Condition::Traffic, alarm_on_any_node(status, "claim-failing")),
         (
             Condition::Traffic,

@@ -1,4 +1,4 @@
-//! Reports the connections that a standby serves. They may last for days, so `vipward wait` does not wait for them.
+//! Reports the connections that a standby serves or lacks. They may last for days, so `vipward wait` does not wait for them.
 
 use std::time::Duration;
 
@@ -9,6 +9,10 @@ use crate::cli::print;
 
 pub(super) async fn report(client: &Client, time_limit: Duration) {
     let Ok(Ok(status)) = timeout(time_limit, client.status()).await else { return };
+    if let Some(warning) = super::lvs_sync::warning(&status) {
+        print::err(format_args!("warning: {warning}"));
+    }
+
     let own = status.bridges.iter().map(|it| it.serving).fold(0, u32::saturating_add);
     let of_peers = status.drains.iter().map(|it| (&it.node, it.connections));
 

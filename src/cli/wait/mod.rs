@@ -3,6 +3,7 @@
 mod conditions;
 mod connections;
 mod loaded;
+mod lvs_sync;
 mod site;
 
 use std::time::Duration;

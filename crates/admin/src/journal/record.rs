@@ -418,6 +418,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::Lvs
         | AlarmName::LvsServers
         | AlarmName::LvsTooFew
+        | AlarmName::LvsRealServer
         | AlarmName::LvsTable
         | AlarmName::LvsDisagreement
         | AlarmName::Seamless

@@ -98,6 +98,7 @@ fn status() -> Status {
         last_failover: None,
         drill: None,
         followed: None,
+        delivered: None,
         verdict: vec![Verdict {
             clearance: vipward_core::Clearance::AwaitsStandby,
             departing: Vec::new(),
@@ -254,7 +255,13 @@ const CONTRACT: [&str; 25] = [
 /// Renders the text with every metric recorded.
 fn whole() -> String {
     let metrics = observed();
-    let followed = Some(LvsSyncProgress { known: 150, of: 200, master: NodeId(1) });
+    let followed = Some(LvsSyncProgress {
+        known: 150,
+        of: 200,
+        master: NodeId(1),
+        standby: NodeId(0),
+        standby_uptime: Duration::from_secs(1),
+    });
     metrics.observe_status(&Status { followed, ..status() }, &names());
     metrics.lvs_service(
         "tcp 10.0.0.50:80",

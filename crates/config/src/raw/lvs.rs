@@ -52,7 +52,8 @@ impl Default for RawLvs {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawLvsService {
-    /// The virtual service's address: `IP:PORT`, or `self:PORT` for each director's own address.
+    /// The virtual service's address: `IP:PORT`, or `self:PORT` for the address at which the Elastic IP arrives on each
+    /// director. Without `private_ip`, that is the director's first link address.
     pub address: Option<String>,
     /// The firewall mark that selects the service's packets. Set either `fwmark` or `address`.
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]

@@ -95,6 +95,9 @@ fn each_error_in_a_service_is_reported_once_at_its_key() {
         ("address = \"10.0.1.50:0\"".to_owned(), "address"),
         ("fwmark = 1\nchecks = [{ tcp = true }]".to_owned(), "checks[0].port"),
         (web("fwmark = 1"), "fwmark"),
+        ("fwmark = 1\nforward = 'full-nat'".to_owned(), "forward"),
+        (web("protocol = 'sctp'\nforward = 'full-nat'"), "forward"),
+        (web("sorry_server = { address = '10.0.2.9', forward = 'full-nat' }"), "forward"),
         (web("flags = [\"sh-port\"]"), "flags"),
         (web("min_servers = 3"), "min_servers"),
         (web("one_packet = true"), "one_packet"),
@@ -111,4 +114,10 @@ fn each_error_in_a_service_is_reported_once_at_its_key() {
         let [error] = errors.as_slice() else { panic!("{text}: {errors:#?}") };
         assert!(error.contains(&format!("lvs.services[0].{key}:")), "{text}: {error}");
     }
+}
+
+#[test]
+fn full_nat_is_refused_for_ipv6() {
+    let service = "address = '[2001:db8::50]:80'\nforward = 'full-nat'\nservers = [{ address = '2001:db8::11' }]";
+    assert!(bad(&with_service(service)).concat().contains("only IPv4"));
 }

@@ -98,7 +98,7 @@ fn server(
     }
 
     let mut address = written;
-    if forward != LvsForward::Nat && service.fwmark.is_none() && written.port() != name.port() {
+    if !forward.is_nat() && service.fwmark.is_none() && written.port() != name.port() {
         address.set_port(name.port());
         diagnostics.warn(
             &key,

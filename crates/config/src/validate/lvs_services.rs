@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::lvs_servers::{self, argv};
 use super::unique;
-use crate::lvs::{LvsOnDown, LvsProtocol, LvsService, LvsServiceName};
+use crate::lvs::{LvsForward, LvsOnDown, LvsProtocol, LvsService, LvsServiceName};
 use crate::problem::{Diagnostics, either, join, shown};
 use crate::raw::{RawLvs, RawLvsService};
 
@@ -37,12 +37,33 @@ pub(super) fn services(
             );
         }
 
+        if service.uses(LvsForward::FullNat) {
+            full_nat(&join(&path, "forward"), &service, lvs.sync, diagnostics);
+        }
+
         services.push(service);
         names.push((path, name));
     }
 
     unique(diagnostics, names, "declare each service once");
     services
+}
+
+fn full_nat(key: &str, service: &LvsService, has_sync: bool, diagnostics: &mut Diagnostics) {
+    let has_port = matches!(service.name, LvsServiceName::At(LvsProtocol::Tcp | LvsProtocol::Udp, at) if at.port() != 0);
+    let is_mixed = [LvsForward::Nat, LvsForward::Direct, LvsForward::Tunnel]
+        .into_iter()
+        .any(|other| service.uses(other));
+
+    if service.name.is_ipv6() {
+        diagnostics.error(key, "\"full-nat\" supports only IPv4; use \"nat\" with return routes");
+    } else if !has_port {
+        diagnostics.error(key, "\"full-nat\" requires an address with one TCP or UDP port; declare a service for each port");
+    } else if is_mixed {
+        diagnostics.error(key, "\"full-nat\" applies to a whole service; set it there, and remove `forward` from its servers");
+    } else if has_sync {
+        diagnostics.warn(key, "\"full-nat\" connections do not survive a move, even with lvs.sync");
+    }
 }
 
 fn name(

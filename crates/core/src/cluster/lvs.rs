@@ -24,6 +24,13 @@ impl LvsSyncProgress {
         self.of >= MIN_CONNECTIONS && u64::from(self.known) * 5 < u64::from(self.of) * 4
     }
 
+    /// Whether the counts are consistent with a standby that receives. The kernel sends a connection only when the next one
+    /// starts, so the standby may lack one.
+    #[must_use]
+    pub fn is_received(self) -> bool {
+        !self.lags() && (self.known > 0 || self.of <= 1)
+    }
+
     /// Whether the standby lacks more than a tenth of the master's connections. An active alarm clears only below this
     /// threshold.
     pub(crate) fn lags_a_little(self) -> bool {
@@ -80,10 +87,17 @@ impl Shared {
     /// How many of the connections of `master` have been synchronized to the node `by`. `None` unless both report a
     /// count.
     pub(crate) fn lvs_sync_progress(&self, by: NodeId, master: NodeId) -> Option<LvsSyncProgress> {
+        let standby_uptime = match by == self.config.me {
+            true => self.now.since(self.started),
+            false => self.live_beat(by)?.up_for,
+        };
+
         Some(LvsSyncProgress {
             known: self.connections_of(by)?,
             of: self.connections_of(master)?,
             master,
+            standby: by,
+            standby_uptime,
         })
     }
 

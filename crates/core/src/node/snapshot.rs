@@ -81,6 +81,7 @@ impl Node {
             last_failover: shared.last_failover.clone(),
             verdict,
             followed: self.lvs_sync_progress(now),
+            delivered: self.lvs_delivery(),
             drill: shared.drill.map(|(drill, _)| drill),
             pending: self.pending(),
             settled_voters: shared.members.settled_voters().cloned(),
@@ -98,6 +99,18 @@ impl Node {
             .filter(|master| *master != me);
         let followed = masters.filter_map(|master| self.shared.lvs_sync_progress(me, master));
         followed.max_by_key(|it| it.of.saturating_sub(it.known))
+    }
+
+    /// How many of this node's LVS connections the other director knows, if this node is their master.
+    fn lvs_delivery(&self) -> Option<LvsSyncProgress> {
+        let shared = &self.shared;
+        let serves = |group: &Group| {
+            matches!(group.role, Role::Master(_)) && shared.forwarding(group.id).is_some()
+        };
+
+        let progress =
+            shared.config.peers().find_map(|peer| shared.lvs_sync_progress(peer, shared.config.me));
+        progress.filter(|_| self.groups.iter().any(serves))
     }
 
     /// Whether the alarm `name` only repeats a problem that the groups' health statuses (`verdicts`) already report.

@@ -121,6 +121,8 @@ alarms! {
     LvsServers => Note,
     /// A managed LVS service has fewer usable servers than its minimum.
     LvsTooFew => Page,
+    /// A real server fails its check, or completes no handshake with its clients.
+    LvsRealServer => Ticket,
     /// vipward cannot keep the kernel's LVS table in line with the services that it manages.
     LvsTable => Ticket,
     /// The LVS directors have long disagreed about which real servers are usable.

@@ -50,8 +50,8 @@ impl DrillKind {
 
     /// Whether the fault itself can raise this alarm in a healthy cluster. The alarm must still clear afterwards.
     ///
-    /// EXEMPTION: Drills. The alarm `lvs-too-few` is allowed during a `silence` drill. Reason: The drill's fault also
-    /// blocks the target node's checks of its real servers.
+    /// EXEMPTION: Drills. The alarms `lvs-too-few` and `lvs-real-server` are allowed during a `silence` drill. Reason: The
+    /// drill's fault also blocks the target node's checks of its real servers.
     #[must_use]
     pub fn expects_alarm(self, alarm: &str) -> bool {
         use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence, Switchover};
@@ -65,7 +65,7 @@ impl DrillKind {
                 &[Switchover, Crash, Silence, Balancer]
             }
             "preflight" => &[Silence, Api],
-            "lvs-too-few" => &[Silence],
+            "lvs-too-few" | "lvs-real-server" => &[Silence],
             "declining" | "capacity" => &[Silence, Balancer, Busy],
             _ => &[],
         };

@@ -72,6 +72,8 @@ pub struct Status {
     pub verdict: Vec<Verdict>,
     /// This standby's progress in synchronizing the connections of another LVS director.
     pub followed: Option<LvsSyncProgress>,
+    /// On a master, how many of its LVS connections the other director knows.
+    pub delivered: Option<LvsSyncProgress>,
     /// The drill in progress, if any.
     pub drill: Option<Drill>,
     /// The newly added groups and addresses that are not in use yet. `groups` lists only those that are in use.
@@ -102,6 +104,10 @@ pub struct LvsSyncProgress {
     pub of: u32,
     /// The master whose connections are being synchronized.
     pub master: NodeId,
+    /// The director that receives them.
+    pub standby: NodeId,
+    /// The time since the standby's daemon started.
+    pub standby_uptime: Duration,
 }
 
 /// The status of one group.

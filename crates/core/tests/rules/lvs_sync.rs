@@ -43,10 +43,9 @@ fn director_preempts_once_connections_are_synchronized() {
     net.run(Duration::from_secs(300));
     assert_eq!(net.masters(), [B]);
     assert_eq!(alarm(&net, B), None);
-    assert_eq!(
-        net.node_status(A).followed,
-        Some(LvsSyncProgress { known: 10, of: 200, master: B })
-    );
+    let followed = net.node_status(A).followed.unwrap();
+    assert_eq!((followed.known, followed.of, followed.master, followed.standby), (10, 200, B, A));
+    assert!(!followed.is_received() && followed.standby_uptime > Duration::from_secs(290));
     // Failback requires only most of the master's 200 LVS connections to be synchronized to the standby, because
     // connections change between samples.
     net.input(A, reports_connections(170));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use vipward_config::{self as config, Config, LvsForward, LvsServer, LvsServiceName};
+use vipward_config::{self as config, Config, LvsServer, LvsServiceName};
 use vipward_core::{AddressId, GroupId, NodeId};
 
 use super::{AddressPolicy, AnnouncedAddresses, InterfaceSelector, LocalAddress};
@@ -103,7 +103,7 @@ pub fn real_server_vips(config: &Config, me: NodeId) -> Vec<IpAddr> {
 
     let is_me = |server: &LvsServer| {
         let mut own = node.links.iter().chain(node.bind_addresses());
-        server.forward != LvsForward::Nat && own.any(|it| it.ip() == server.address.ip())
+        !server.forward.is_nat() && own.any(|it| it.ip() == server.address.ip())
     };
     let served =
         lvs.services.iter().filter(|it| it.servers.iter().chain(&it.sorry_server).any(is_me));

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use vipward_config::LvsForward;
 
-use super::ipvs::Service;
+use super::ipvs::{Server, Service};
 
 /// The directory of the IPv4 sysctls.
 const SYSCTL_DIRECTORY: &str = "/proc/sys/net/ipv4";
@@ -14,6 +14,7 @@ const SYSCTL_DIRECTORY: &str = "/proc/sys/net/ipv4";
 pub(super) struct Sysctls {
     ip_forward: Option<String>,
     ipv6_forwarding: Option<String>,
+    conntrack: Option<String>,
     sloppy_tcp: Option<String>,
     expire_nodest_conn: Option<String>,
     expire_quiescent_template: Option<String>,
@@ -40,6 +41,7 @@ impl Sysctls {
         Self {
             ip_forward: value("ip_forward").filter(|it| it != "0").or_else(on_any_interface),
             ipv6_forwarding: value("../ipv6/conf/all/forwarding"),
+            conntrack: value("vs/conntrack"),
             sloppy_tcp: value("vs/sloppy_tcp"),
             expire_nodest_conn: value("vs/expire_nodest_conn"),
             expire_quiescent_template: value("vs/expire_quiescent_template"),
@@ -52,6 +54,11 @@ impl Sysctls {
     pub(super) fn forwards(&self, ip: IpAddr) -> bool {
         let value = if ip.is_ipv4() { &self.ip_forward } else { &self.ipv6_forwarding };
         value.as_deref() != Some("0")
+    }
+
+    /// Whether LVS leaves its connections in connection tracking, without which nftables cannot translate them.
+    pub(super) fn tracks_connections(&self) -> bool {
+        self.conntrack.as_deref().is_some_and(|value| value != "0")
     }
 
     #[cfg(test)]
@@ -85,9 +92,16 @@ impl Sysctls {
         Some(threshold.starts_with("0 ") || threshold.ends_with(" 0") && refresh != "0")
     }
 
-    /// A message with the missing sysctl lines, each with the consequence of omitting it. `nat` are the servers behind
-    /// NAT.
-    fn missing(&self, nat: &[SocketAddr], sync: bool) -> Option<String> {
+    /// A message with the missing sysctl lines, each with the consequence of omitting it.
+    fn missing(&self, servers: &[&Server], sync: bool) -> Option<String> {
+        let nat: Vec<_> = servers
+            .iter()
+            .filter(|server| server.forward.is_nat())
+            .map(|server| server.at)
+            .collect();
+        let full_nat =
+            servers.iter().filter(|server| server.forward == LvsForward::FullNat).count();
+
         let is = |value: &Option<String>| value.as_deref().is_none_or(|it| it == "1");
         let mut lines = Vec::new();
         let mut write = |line: &str, why: &str| lines.push(format!("`{line}` (otherwise {why})"));
@@ -99,7 +113,10 @@ impl Sysctls {
             write("net.ipv6.conf.all.forwarding = 1", "IPv6 servers behind NAT are unreachable");
         }
 
-        if !is(&self.sloppy_tcp) {
+        if full_nat > 0 && !self.tracks_connections() {
+            write("net.ipv4.vs.conntrack = 1", "full NAT does not work");
+        }
+        if !is(&self.sloppy_tcp) && (full_nat == 0 || full_nat < servers.len()) {
             write(
                 "net.ipv4.vs.sloppy_tcp = 1",
                 "connections opened through another node are reset",
@@ -129,7 +146,7 @@ impl Sysctls {
 /// The first real server that is this machine, and receives packets that are addressed to the VIP.
 pub(super) fn local_server(services: &[Service], local: &[IpAddr]) -> Option<SocketAddr> {
     let mut servers = services.iter().flat_map(|service| &service.servers);
-    servers.find(|it| it.forward != LvsForward::Nat && local.contains(&it.at.ip())).map(|it| it.at)
+    servers.find(|it| !it.forward.is_nat() && local.contains(&it.at.ip())).map(|it| it.at)
 }
 
 /// Returns a message for each missing prerequisite.
@@ -139,17 +156,15 @@ pub(super) fn missing(
     sync: bool,
     any_scheduler: bool,
 ) -> Vec<String> {
-    let nat: Vec<SocketAddr> = services
-        .iter()
-        .flat_map(|service| &service.servers)
-        .filter(|server| server.forward == LvsForward::Nat)
-        .map(|server| server.at)
-        .collect();
-    let mut missing: Vec<String> = sysctls.missing(&nat, sync).into_iter().collect();
+    let servers: Vec<_> = services.iter().flat_map(|service| &service.servers).collect();
+    let mut missing: Vec<String> = sysctls.missing(&servers, sync).into_iter().collect();
 
     let hashes =
         |service: &Service| matches!(service.scheduler.as_str(), "mh" | "sh") && service.by_port;
-    let other = services.iter().find(|service| !hashes(service));
+    let ends_with_move = |service: &Service| {
+        service.servers.iter().any(|server| server.forward == LvsForward::FullNat)
+    };
+    let other = services.iter().find(|service| !hashes(service) && !ends_with_move(service));
     if let Some(service) = other.filter(|_| !any_scheduler) {
         let Service { name, scheduler, .. } = service;
         let which = match (scheduler.as_str(), service.by_port) {
@@ -191,6 +206,7 @@ mod tests {
     fn sysctls(sloppy: &str, threshold: &str) -> Sysctls {
         let text = |text: &str| Some(text.to_owned());
         Sysctls {
+            conntrack: None,
             ip_forward: text("0"),
             ipv6_forwarding: text("0"),
             sloppy_tcp: text(sloppy),

@@ -53,6 +53,10 @@ pub(super) struct Observed<'a> {
     pub(super) kernel: &'a [Service],
     pub(super) sysctls: &'a Sysctls,
     pub(super) managed: &'a BTreeMap<ServiceName, Evidence>,
+    /// The services whose address is neither local nor a VIP.
+    pub(super) unreachable: &'a BTreeSet<ServiceName>,
+    /// Whether the rules for full NAT are installed.
+    pub(super) has_source_nat: bool,
     /// The content of `lvs.file`, if it is known.
     pub(super) file: Option<&'a Table>,
 }
@@ -108,6 +112,21 @@ impl Observed<'_> {
             return down("is not in the kernel's table", delay);
         };
 
+        if self.unreachable.contains(&name) {
+            return down("has an address that is neither on this director nor a VIP", check_round);
+        }
+        if service.servers.iter().any(|server| server.forward == LvsForward::FullNat) {
+            if !self.has_source_nat {
+                return down(
+                    "uses full NAT, but its nftables rule cannot be installed",
+                    Duration::ZERO,
+                );
+            }
+            if !self.sysctls.tracks_connections() {
+                return down("uses full NAT, but net.ipv4.vs.conntrack is not 1", Duration::ZERO);
+            }
+        }
+
         let is_sorry = |server: &Server| self.file.is_some_and(|it| it.is_sorry(name, server.at));
         let used: Vec<&Server> =
             service.servers.iter().filter(|it| it.weight > 0 && !is_sorry(it)).collect();
@@ -132,7 +151,7 @@ impl Observed<'_> {
     fn lacks_ip_forwarding(&self, server: &Server) -> bool {
         let ip = server.at.ip();
         let is_remote = ip != self.own && !ip.is_loopback();
-        server.forward == LvsForward::Nat && is_remote && !self.sysctls.forwards(ip)
+        server.forward.is_nat() && is_remote && !self.sysctls.forwards(ip)
     }
 }
 
@@ -167,6 +186,8 @@ mod tests {
         let observed = Observed {
             own: [10, 0, 1, 10].into(),
             kernel,
+            unreachable: &[ServiceName::Mark(9)].into(),
+            has_source_nat: true,
             sysctls: &Sysctls::without_forwarding(),
             managed: &managed.into_iter().collect(),
             file: Some(&Table::read(Path::new("/keepalived.conf"), file).unwrap()),
@@ -197,6 +218,11 @@ mod tests {
         for file in ["", file] {
             assert_eq!(assess(&[], &[], file), (0, 1, true, 2));
         }
+    }
+
+    #[test]
+    fn a_service_that_no_packet_can_reach_is_down() {
+        assert_eq!(assess(&[service(9, 1, LvsForward::Direct)], &[], ""), (0, 1, true, 32));
     }
 
     #[test]

@@ -1,13 +1,16 @@
 //! Starts and reloads the LVS subsystem.
 
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use vipward_config::{self as config, Config};
+use vipward_config::{self as config, Address, Config, LvsForward, LvsService};
 use vipward_core::NodeId;
 
-use super::{HookObserver, LvsStatus, Manager, Role, Settings, Store, SyncTunnel, run};
+use super::{
+    HookObserver, LvsStatus, Manager, Role, ServiceName, Settings, Store, SyncTunnel, run,
+};
 use crate::Context;
 use crate::kernel::{announced_addresses, real_server_vips};
 
@@ -90,13 +93,84 @@ impl Settings {
         let from = own.first().and_then(bound)?;
         let to = others.first().and_then(at).filter(|_| wanted.sync);
 
+        let arrivals: Vec<_> = group.elastic_arrivals(&own.first()?.1.name).collect();
+        // A provider program may add any address to the master.
+        let has_unknown_vip = group
+            .addresses
+            .iter()
+            .any(|address| matches!(address, Address::Command { .. }) && address.ip().is_none());
+        let vips = config.vips().chain(arrivals.iter().flatten().copied());
+
         Some(Self {
             sync: to.map(|to| SyncTunnel { from, to, port: wanted.port }),
             own: from,
+            services: kernel_services(&wanted.services, from, &arrivals),
+            vips: (!has_unknown_vip).then(|| vips.collect()),
             others: others.iter().map(|(id, _)| *id).collect(),
             drops_as_standby: announced_addresses(config, me).contains_key(&wanted.group)
                 && real_server_vips(config, me).is_empty(),
             section: wanted.clone(),
         })
+    }
+}
+
+/// The services by their names in the kernel of the director `own`, on which the Elastic IPs have these `arrivals`.
+///
+/// `self` stands for the secondary addresses only if all Elastic IPs have one. Except with full NAT, it then still includes
+/// `own`, because an operator's rule may lead the clients there.
+fn kernel_services(
+    declared: &[LvsService],
+    own: IpAddr,
+    arrivals: &[Option<IpAddr>],
+) -> BTreeMap<ServiceName, LvsService> {
+    let secondary: Vec<IpAddr> =
+        arrivals.iter().copied().collect::<Option<_>>().unwrap_or_default();
+
+    let mut services = BTreeMap::new();
+    for service in declared {
+        let includes_own = secondary.is_empty() || !service.uses(LvsForward::FullNat);
+        for address in secondary.iter().copied().chain(includes_own.then_some(own)) {
+            // An explicit address takes precedence over `self`.
+            let name = service.name.on_director(address);
+            if name == service.name || !services.contains_key(&name) {
+                services.insert(name, service.clone());
+            }
+        }
+    }
+    services
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PRIMARY: &str = "{ kind = 'elastic-ip', allocation_id = 'eipalloc-1' },";
+    const SECONDARY: &str = "{ kind = 'elastic-ip', allocation_id = 'eipalloc-2', private_ip = { a = '10.0.1.20', b = '10.0.1.21' } },";
+
+    #[test]
+    fn self_includes_the_address_at_which_the_elastic_ip_arrives() {
+        for (addresses, forward, expected) in [
+            (PRIMARY, "full-nat", &["tcp 10.0.1.10:80"][..]),
+            (SECONDARY, "full-nat", &["tcp 10.0.1.20:80"]),
+            (SECONDARY, "nat", &["tcp 10.0.1.10:80", "tcp 10.0.1.20:80"]),
+            (&[PRIMARY, SECONDARY].concat(), "nat", &["tcp 10.0.1.10:80"]),
+        ] {
+            let text = format!(
+                "cluster = 'c'
+                nodes = [
+                  {{ name = 'a', links = ['10.0.1.10:1'] }},
+                  {{ name = 'b', links = ['10.0.1.11:1'] }},
+                  {{ name = 'w', links = ['10.0.1.12:1'], role = 'witness' }},
+                ]
+                cloud = {{ provider = 'aws', region = 'eu-west-1' }}
+                lvs.services = [{{ address = 'self:80', forward = '{forward}', servers = [{{ address = '10.0.2.11' }}] }}]
+                groups = [{{ name = 'web', priority = {{ a = 2, b = 1 }}, addresses = [{addresses}] }}]"
+            );
+
+            let settings =
+                Settings::new(&config::parse(&text, "vipward.toml").unwrap(), NodeId(0)).unwrap();
+            let names: Vec<_> = settings.services.keys().map(ToString::to_string).collect();
+            assert_eq!(names, expected, "{addresses} {forward}");
+        }
     }
 }

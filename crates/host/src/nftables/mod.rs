@@ -2,7 +2,9 @@
 
 mod batch;
 pub(crate) mod conntrack;
+mod program;
 mod socket;
 
 pub(crate) use batch::{Attributes, Batch, Family, MessageType, attribute_values, find_attribute};
+pub(crate) use program::run_nft;
 pub(crate) use socket::{Monitor, Socket};

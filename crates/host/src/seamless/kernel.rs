@@ -4,23 +4,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
 use vipward_core::NodeId;
 use vipward_sys::netlink::{Netlink, is_permission_denied};
-use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 
 use super::coverage::{self, Exclusion};
 use super::layout::{Layout, Settings};
 use super::{elements, routing, rules, ufw};
 use crate::Owner;
-use crate::nftables::{Attributes, Batch, Family, MessageType, Monitor, Socket};
+use crate::nftables::{Attributes, Batch, Family, MessageType, Monitor, Socket, run_nft};
 
-/// The timeout for `nft`, which takes milliseconds unless the machine is overloaded.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
-/// How much of the output of `nft` is kept.
-const MAX_OUTPUT_BYTES: usize = 16 << 10;
 /// Stands for any remote host when looking up the default route.
 const REMOTE_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
@@ -83,7 +76,7 @@ impl Installed {
 
     /// Installs the rules. Sets and counters keep their contents, so connections are not disturbed.
     async fn new(layout: Layout, endpoint: Endpoint) -> Result<Self, KernelError> {
-        run_nft(&rules::all(&layout)).await?;
+        run_nft(&rules::all(&layout)).await.map_err(KernelError::Nft)?;
         let socket = Arc::new(Socket::open()?);
 
         let uses_ipv6 = layout.settings.uses_family(Ipv6Addr::UNSPECIFIED.into());
@@ -229,35 +222,4 @@ async fn delete_tables(tables: Vec<(Family, &'static str)>) -> io::Result<()> {
         let _ = socket.send(&batch.whole()); // The table may not exist.
     };
     Ok(tokio::task::spawn_blocking(move || tables.into_iter().for_each(delete)).await?)
-}
-
-async fn run_nft(commands: &str) -> Result<(), KernelError> {
-    // `nft` joins its arguments. A single one would limit the size of the rules.
-    let command: Vec<String> =
-        std::iter::once("nft").chain(commands.split_inclusive('\n')).map(str::to_owned).collect();
-    let limits = ProcessLimits {
-        timeout: COMMAND_TIMEOUT,
-        grace_period: Duration::from_millis(100),
-        max_output_bytes: 4 << 20,
-        orphans: OrphanPolicy::Kill,
-        capture: CaptureMode::Combined,
-    };
-
-    let never = CancellationToken::new();
-    let (outcome, output) = process::run(&command, &[], MAX_OUTPUT_BYTES, limits, &never).await;
-
-    Err(KernelError::Nft(match outcome {
-        ProcessOutcome::Exited(status) if status.success() => return Ok(()),
-        ProcessOutcome::Exited(_) => {
-            format!(
-                "nft failed: {}",
-                output.text().lines().take(2).collect::<Vec<_>>().join(" in: ")
-            )
-        }
-        ProcessOutcome::Terminated(why) => format!("nft: {why}"),
-        ProcessOutcome::OutputLimitExceeded => "nft printed too much output".into(),
-        ProcessOutcome::NotStarted(error) => {
-            format!("nft cannot be run: {error}; install nftables")
-        }
-    }))
 }

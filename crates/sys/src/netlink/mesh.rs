@@ -20,7 +20,8 @@ pub const BRIDGE_TUNNEL: &str = "vipward-bridge";
 const LOCAL_TABLE: u32 = 255;
 /// The IPv4 settings of the interface, by their `IPV4_DEVCONF_*` numbers: a loose `rp_filter`, `accept_local` and
 /// `src_valid_mark`. Together they admit a marked packet from any source, including this host.
-const IPV4_SETTINGS: [(u16, u32); 3] = [(8, 2), (23, 1), (24, 1)];
+const IPV4_SETTINGS: [(u16, u32); 3] = [LOOSE_FILTER, (23, 1), (24, 1)];
+pub(super) const LOOSE_FILTER: (u16, u32) = (8, 2);
 
 /// The settings of the interface.
 #[derive(Clone, Copy, Debug)]
@@ -67,12 +68,21 @@ impl Netlink {
     /// Brings the interface up with its IPv4 settings, over netlink because the service cannot write to `/proc/sys`.
     /// The caller repeats this, because udev applies the host's sysctl files to a new interface a moment later.
     pub async fn start_mesh_tunnel(&self, link: u32) -> io::Result<()> {
+        self.start_with_ipv4_settings(link, &IPV4_SETTINGS).await
+    }
+
+    pub(super) async fn start_with_ipv4_settings(
+        &self,
+        link: u32,
+        settings: &[(u16, u32)],
+    ) -> io::Result<()> {
         const NESTED: u16 = 1 << 15;
         let nested = |kind: u16, inside: &[u8]| {
             let length = u16::try_from(inside.len() + 4).unwrap_or(u16::MAX);
             [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), inside].concat()
         };
-        let settings = IPV4_SETTINGS.map(|(kind, value)| nested(kind, &value.to_ne_bytes()));
+        let settings: Vec<_> =
+            settings.iter().map(|(kind, value)| nested(*kind, &value.to_ne_bytes())).collect();
         // IFLA_AF_SPEC contains AF_INET, which contains IFLA_INET_CONF.
         let inet = nested(2 | NESTED, &nested(1 | NESTED, &settings.concat()));
         let attribute = LinkAttribute::Other(DefaultNla::new(26 | NESTED, inet));

@@ -1,7 +1,7 @@
 //! Point-to-point VXLAN tunnels. They use unicast UDP, so they work in clouds that drop multicast.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use netlink_packet_route::link::{
     AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoData, InfoVxlan, LinkAttribute, LinkFlags,
@@ -11,7 +11,11 @@ use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVxlan};
 use rustix::io::Errno;
 
 use super::Netlink;
+use super::mesh::LOOSE_FILTER;
 use super::request::ignoring;
+
+/// An address for a tunnel that no packet from outside can reach.
+const PLACEHOLDER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 74, 1);
 
 /// The outer addresses and port of a tunnel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -64,6 +68,16 @@ impl Netlink {
         let index = self.add_link(name, link.build()).await?;
         self.set(LinkUnspec::new_with_index(index).up()).await?;
         Ok(index)
+    }
+
+    /// Lets the tunnel's packets pass any reverse path filter. Even a loose one drops everything on an interface without an
+    /// address. The caller repeats this, because udev and `sysctl --system` reset the filter.
+    pub async fn admit_from_tunnel(&self, name: &str, link: u32) -> io::Result<()> {
+        let filter = std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"));
+        if !filter.is_ok_and(|value| value.trim().parse() == Ok(LOOSE_FILTER.1)) {
+            self.start_with_ipv4_settings(link, &[LOOSE_FILTER]).await?;
+        }
+        self.add_address(link, PLACEHOLDER_ADDRESS.into(), None).await
     }
 
     /// Creates a link that gets no address, and returns its index.

@@ -1,5 +1,6 @@
 mod active_active;
 mod examples;
+mod lvs;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -95,7 +96,6 @@ fn every_combination_is_valid_without_warnings() {
 fn lvs_moves_the_return_route_and_prepares_only_the_directors() {
     let lvs = "--vip eipalloc-0abc --balancer lvs --real-servers 10.0.2.11";
     let line = format!("{NODES} --witness 10.0.3.10 {lvs}");
-    assert_eq!(arguments(&line).missing(), ["--route-tables"]);
     let plan = planned(&format!("{line} --route-tables rtb-0ccc"));
     assert!(actions(&policy_of(&plan).unwrap()).contains("ec2:ReplaceRoute"));
     let config = validated(&plan);

@@ -12,7 +12,7 @@ use vipward_core::{
 use super::{
     ActiveDrillDocument, AddressDocument, AlarmDocument, ArbiterDocument, BridgeDocument,
     CheckDocument, DrainingDocument, FailoverDocument, GroupDocument, LinkDocument, LvsDocument,
-    LvsSyncDocument, PeerAlarmDocument, PeerDocument, PendingDocument, PreflightDocument, RELEASE,
+    PeerAlarmDocument, PeerDocument, PendingDocument, PreflightDocument, RELEASE,
     RebootWarningDocument, ReferenceDocument, ReservationDocument, StatusDocument,
     SuccessorDocument, VerdictDocument,
 };
@@ -128,14 +128,7 @@ impl StatusDocument {
             cloud: if around.is_simulated { "simulated" } else { "aws" }.to_owned(),
             remarks: around.remarks.to_vec(),
             site_warnings: Vec::new(),
-            lvs: around.lvs.clone().map(|lvs| LvsDocument {
-                followed: status.followed.map(|it| LvsSyncDocument {
-                    known: it.known,
-                    of: it.of,
-                    master: around.name(it.master),
-                }),
-                ..lvs
-            }),
+            lvs: around.lvs.clone().map(|lvs| lvs.with_progress(status, |node| around.name(node))),
             drill: status.drill.map(|drill| ActiveDrillDocument {
                 id: vipward_config::drill_id(drill.asked_at, drill.kind),
                 fault: drill.kind.as_str().to_owned(),

@@ -1,6 +1,7 @@
 //! The LVS section of the status document.
 
 use serde::{Deserialize, Serialize};
+use vipward_core::{LvsSyncProgress, NodeId, Status};
 
 /// The state of LVS (IPVS) in this node's kernel.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -8,26 +9,67 @@ use serde::{Deserialize, Serialize};
 pub struct LvsDocument {
     /// Established connections in the LVS table.
     pub connections: u32,
-    /// Whether connection synchronization is running; null unless `lvs.sync` is enabled.
+    /// Whether connection synchronization is running, and the standby receives the master's connections; null
+    /// unless `lvs.sync` is enabled.
     pub synced: Option<bool>,
     /// On a standby, how many of the master's connections are synchronized.
     pub followed: Option<LvsSyncDocument>,
+    /// On a master, how many of its connections the standby has received.
+    pub delivered: Option<LvsSyncDocument>,
     /// Why vipward cannot compare the kernel's LVS table with `lvs.file`.
     pub remark: Option<String>,
     /// The virtual services.
     pub services: Vec<LvsServiceDocument>,
 }
 
+impl LvsDocument {
+    /// Adds what the heartbeats show about the other director's table.
+    pub(super) fn with_progress(self, status: &Status, name: impl Fn(NodeId) -> String) -> Self {
+        let document = |progress: LvsSyncProgress| LvsSyncDocument {
+            known: progress.known,
+            of: progress.of,
+            master: name(progress.master),
+            standby: name(progress.standby),
+            standby_uptime_ms: progress.standby_uptime.as_millis().try_into().unwrap_or(u64::MAX),
+            lags: progress.lags(),
+        };
+        let is_received =
+            status.delivered.or(status.followed).is_some_and(LvsSyncProgress::is_received);
+
+        Self {
+            synced: self.synced.map(|is_running| is_running && is_received),
+            followed: status.followed.map(document),
+            delivered: status.delivered.map(document),
+            ..self
+        }
+    }
+
+    /// The progress of connection synchronization, on either director.
+    #[must_use]
+    pub fn progress(&self) -> Option<&LvsSyncDocument> {
+        self.delivered.as_ref().or(self.followed.as_ref())
+    }
+}
+
 /// How many of the master's LVS connections a standby has.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LvsSyncDocument {
-    /// The number of the master's connections that are synchronized to this standby.
+    /// The number of the master's connections that are synchronized to the standby.
     pub known: u32,
     /// Connections on the master.
     pub of: u32,
     /// The master's name.
     pub master: String,
+    /// The standby's name.
+    #[serde(default)]
+    pub standby: String,
+    /// The time since the standby's daemon started.
+    #[serde(default)]
+    pub standby_uptime_ms: u64,
+    /// Whether the standby lacks more than a fifth of at least 20 connections, which delays failback and `vipward wait`.
+    #[serde(default)]
+    pub lags: bool,
 }
 
 /// An LVS virtual service.
@@ -72,6 +114,9 @@ pub struct LvsServerDocument {
     /// Whether the real server is drained by `vipward lvs drain`.
     #[serde(default)]
     pub drained: bool,
+    /// The connections that a drained server still has through the master. Omitted if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remaining: Option<u32>,
     /// Why a health check of the real server fails or cannot run.
     pub reason: Option<String>,
 }

@@ -135,7 +135,14 @@ pub(in crate::api) fn status() -> Status {
             verify: None,
             at: ago(50_000),
         }),
-        followed: Some(LvsSyncProgress { known: 180, of: 200, master: NodeId(1) }),
+        followed: Some(LvsSyncProgress {
+            known: 180,
+            of: 200,
+            master: NodeId(1),
+            standby: NodeId(0),
+            standby_uptime: Duration::from_secs(1),
+        }),
+        delivered: None,
         verdict: vec![Verdict {
             clearance: vipward_core::Clearance::AwaitsStandby,
             departing: Vec::new(),
@@ -185,6 +192,7 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
             connections: 180,
             synced: Some(true),
             followed: None,
+            delivered: None,
             remark: None,
             services: vec![LvsServiceDocument {
                 name: "tcp 10.0.0.50:80".to_owned(),
@@ -195,6 +203,7 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
                 bytes_in_per_second: 800,
                 bytes_out_per_second: 0,
                 servers: vec![LvsServerDocument {
+                    remaining: None,
                     address: "10.0.1.11:80".to_owned(),
                     weight: 1,
                     active: 180,
@@ -217,7 +226,7 @@ fn the_status_document_has_the_documented_format() {
         "safe":"do not stop lb-a",
         "able":[{"node":"lb-b","able":false,"obstacle":"maintenance","why":"is in maintenance","do":null,"defect":null}]});
     let lvs = json!({"connections":180,"synced":true,"remark":null,
-        "followed":{"known":180,"of":200,"master":"lb-b"},
+        "followed":{"known":180,"of":200,"master":"lb-b","standby":"lb-a","standby_uptime_ms":1000,"lags":false},"delivered":null,
         "services":[{"name":"tcp 10.0.0.50:80","scheduler":"mh","connections_per_second":7,
             "managed":true,"too_few":false,
             "bytes_in_per_second":800,"bytes_out_per_second":0,

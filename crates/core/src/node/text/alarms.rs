@@ -69,7 +69,7 @@ pub(crate) fn instance_event(shared: &Shared, serving: usize, leaving: bool) -> 
 pub(crate) fn lvs_sync_lags(master: &str, followed: &LvsSyncProgress) -> String {
     format!(
         "of the {} connections through {master}, only {} are synchronized to this node, and a failover \
-         would break the rest; check that the UDP port of [lvs] is open between the two nodes",
+         would break the rest; check that the UDP port of [lvs] is open between the two nodes, and UDP 8848 on the interface vipward-sync",
         followed.of, followed.known
     )
 }

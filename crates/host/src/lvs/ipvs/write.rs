@@ -89,7 +89,7 @@ fn server(at: SocketAddr, destination: Option<Destination>) -> DefaultNla {
     let mut attributes = vec![address(1, at.ip()), port(2, at.port()), family(11, at.is_ipv6())];
     if let Some(Destination { weight, forward }) = destination {
         let method = match forward {
-            LvsForward::Nat => 0,
+            LvsForward::Nat | LvsForward::FullNat => 0,
             LvsForward::Tunnel => 2,
             LvsForward::Direct => 3,
         };

@@ -19,7 +19,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ const TOO_FEW_DELAY: Duration = Duration::from_secs(5);
 const FOREIGN_CHANGE_LIMIT: usize = 3;
 const FOREIGN_CHANGE_WINDOW: Duration = Duration::from_secs(60);
 /// The limit on the sentences of one alarm.
-const MAX_PROBLEMS: usize = 5;
+pub(super) const MAX_PROBLEMS: usize = 5;
 
 /// Changes the kernel's table.
 pub(super) trait TableWriter: Sync {
@@ -65,6 +65,8 @@ pub(super) struct Report {
     pub(super) changed: bool,
     /// The sentences of the alarm `lvs-too-few`.
     pub(super) too_few: Vec<String>,
+    /// The servers that are down, although they are meant to be in use.
+    pub(super) dead: BTreeSet<SocketAddr>,
     /// The sentences of the alarm `lvs-table`.
     pub(super) problems: Vec<String>,
     /// The services for which a write timed out.
@@ -108,11 +110,10 @@ impl Manager {
         }
     }
 
-    /// Sets the services of the director whose address is `own`.
-    pub(super) fn configure(&mut self, services: &[LvsService], own: IpAddr) {
-        let named = services.iter().map(|it| (it.name.on_director(own), it.clone()));
-        let next: BTreeMap<ServiceName, LvsService> = named.collect();
-        let servers = services.iter().flat_map(|it| &it.servers).map(|it| it.address);
+    /// Sets the services, by their names in this director's kernel.
+    pub(super) fn configure(&mut self, next: BTreeMap<ServiceName, LvsService>) {
+        let servers =
+            next.values().flat_map(|service| &service.servers).map(|server| server.address);
         self.store.declare(next.keys().copied().collect(), servers.collect());
         self.next = Some(next);
     }
@@ -156,7 +157,7 @@ impl Manager {
         let mut too_few_since = BTreeMap::new();
         for (&name, service) in &mut self.services {
             let Observation { status, conditions, local_error, evidence } =
-                service.observe(name, &marks);
+                service.observe(name, &marks, kernel.get(&name));
             report.evidence.insert(name, evidence);
 
             let wanted = plan::desired(&service.config, &conditions, kernel.get(&name));
@@ -168,6 +169,12 @@ impl Manager {
             report.problems.extend(local_error.map(|error| {
                 format!("a check of {name} cannot run, so its server keeps its state: {error}")
             }));
+
+            let servers = service.config.servers.iter().zip(&conditions);
+            let dead = servers.filter(|(server, condition)| {
+                condition.health == Health::Down && !condition.drained && server.weight > 0
+            });
+            report.dead.extend(dead.map(|(server, _)| server.address));
 
             if status.health != Health::Up {
                 let since = self.too_few_since.get(&name).copied().unwrap_or_else(Instant::now);

@@ -45,6 +45,8 @@ pub(in crate::lvs) enum Change {
 pub(super) struct Condition {
     pub(super) health: Health,
     pub(super) drained: bool,
+    /// Whether the server was in use so recently that the other servers' checks may not have caught up.
+    pub(super) was_just_used: bool,
 }
 
 impl Entry {
@@ -114,7 +116,9 @@ pub(super) fn desired(
     let mut place = |server: &LvsServer, serves: bool, stays: bool| {
         if serves || stays || server.when_unused == LvsOnDown::Quiesce {
             let weight = if serves { server.weight } else { 0 };
-            servers.insert(server.address, Destination { weight, forward: server.forward });
+            // The kernel's table does not distinguish the two kinds of NAT.
+            let forward = if server.forward.is_nat() { LvsForward::Nat } else { server.forward };
+            servers.insert(server.address, Destination { weight, forward });
         } else {
             servers.remove(&server.address);
         }
@@ -129,7 +133,11 @@ pub(super) fn desired(
             // A new service gets all servers at once. The result of `mh` and `sh` depends on the order in which they
             // were added, which would otherwise differ between the directors.
             Health::Pending => current.is_none_or(|it| it.servers.contains_key(&server.address)),
-            Health::Down => false,
+            // Servers that fail or recover together do so at different moments, and `fail_open` uses them in between.
+            Health::Down => {
+                condition.drained
+                    || condition.was_just_used && service.fail_open && sorry_server.is_none()
+            }
         };
         place(server, serves, stays);
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use tokio::time::Instant;
 use vipward_config::{LvsCheck, LvsService};
 
 use super::checker::RunningCheck;
@@ -54,6 +55,8 @@ struct RunningServer {
     checks: Vec<RunningCheck>,
     /// The last health that was announced, or adopted from the kernel.
     announced: Health,
+    /// When the kernel was last seen to give the server new connections.
+    used_at: Option<Instant>,
 }
 
 /// A service's state at one moment.
@@ -93,7 +96,7 @@ impl RunningService {
                 None => Health::Pending,
             };
             let checks = server.checks.iter().map(|check| start(check, announced)).collect();
-            servers.push(RunningServer { checks, announced });
+            servers.push(RunningServer { checks, announced, used_at: None });
         }
 
         let adopted = servers.iter().filter(|it| it.announced == Health::Up).count();
@@ -101,10 +104,15 @@ impl RunningService {
         Self { config, servers, announced: announced.unwrap_or(initial) }
     }
 
-    pub(super) fn observe(&self, name: ServiceName, marks: &DrainMarks) -> Observation {
+    pub(super) fn observe(
+        &mut self,
+        name: ServiceName,
+        marks: &DrainMarks,
+        kernel: Option<&Entry>,
+    ) -> Observation {
         let (mut servers, mut conditions, mut local_error) = (Vec::new(), Vec::new(), None);
         let mut latest_results = Vec::new();
-        for (server, running) in self.config.servers.iter().zip(&self.servers) {
+        for (server, running) in self.config.servers.iter().zip(&mut self.servers) {
             let (mut health, mut latest, mut reason) = (Health::Up, Health::Up, None);
             for findings in running.checks.iter().map(RunningCheck::findings) {
                 health = health.min(findings.health);
@@ -117,7 +125,16 @@ impl RunningService {
             if !drained && server.weight > 0 {
                 latest_results.push(latest);
             }
-            conditions.push(Condition { health, drained });
+
+            if kernel.is_some_and(|entry| entry.uses(server.address)) {
+                running.used_at = Some(Instant::now());
+            }
+            let check_skew =
+                server.checks.iter().map(|check| check.interval * check.rise.max(check.fall)).max();
+            let was_just_used =
+                running.used_at.zip(check_skew).is_some_and(|(at, skew)| at.elapsed() < skew);
+
+            conditions.push(Condition { health, drained, was_just_used });
             servers.push(ManagedServer { address: server.address, health, drained, reason });
         }
 

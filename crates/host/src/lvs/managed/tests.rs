@@ -16,7 +16,6 @@ use crate::lvs::Server;
 
 const WEB: ServiceName = ServiceName::Mark(1);
 const OTHER: ServiceName = ServiceName::Mark(2);
-const OWN: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
 fn at(host: u8) -> SocketAddr {
     ([127, 0, 0, host], 80).into()
@@ -51,15 +50,16 @@ fn service(hosts: &[u8]) -> LvsService {
     }
 }
 
-/// `U`p, `D`own or `P`ending; lower case if drained.
+/// `U`p, `D`own, only `J`ust down, or `P`ending; lower case if drained.
 fn conditions(text: &str) -> Vec<Condition> {
     let condition = |letter: char| Condition {
         health: match letter.to_ascii_uppercase() {
             'U' => Health::Up,
-            'D' => Health::Down,
+            'D' | 'J' => Health::Down,
             _ => Health::Pending,
         },
         drained: letter.is_lowercase(),
+        was_just_used: letter == 'J',
     };
     text.chars().map(condition).collect()
 }
@@ -106,9 +106,8 @@ fn the_table_follows_health_and_draining() {
         (&open, "UU uU", [Some(0), Some(3), None]),
         // A restart while a server is drained keeps its connections.
         (&open, "UU uU pU", [Some(0), Some(3), None]),
-        (&open, "UU uU dU", [None, Some(3), None]),
         (&open, "UU DU DD", [Some(3), Some(3), None]),
-        (&open, "UU uU dD", [None, Some(3), None]),
+        (&open, "UU uU dD", [Some(0), Some(3), None]),
         (&open, "UU DU DD UD", [Some(3), None, None]),
         (&closed, "UU DU DD", [None, None, None]),
         (&sorry, "PP", [Some(0), Some(0), None]),
@@ -118,6 +117,17 @@ fn the_table_follows_health_and_draining() {
     ] {
         assert_eq!(weights_after(service, states), expected, "{states}: {service:?}");
     }
+}
+
+#[test]
+fn a_failed_server_keeps_its_connections_if_it_is_drained_or_may_soon_be_used_again() {
+    let open = service(&[1, 2]);
+    for states in ["UU uU dU", "UU JU", "UU JU DD JU"] {
+        assert_eq!(weights_after(&open, states), [Some(0), Some(3), None], "{states}");
+    }
+
+    assert_eq!(weights_after(&open, "UU JU DU")[0], None);
+    assert_eq!(weights_after(&LvsService { fail_open: false, ..open }, "UU JU")[0], None);
 }
 
 #[test]
@@ -250,11 +260,15 @@ impl HookObserver for FailedHooks {
     }
 }
 
+fn by_name(services: &[LvsService]) -> BTreeMap<ServiceName, LvsService> {
+    services.iter().map(|service| (service.name, service.clone())).collect()
+}
+
 fn start(directory: &Path, services: &[LvsService]) -> Manager {
     let (store, saving) = Store::open(directory);
     drop(tokio::spawn(saving));
     let mut manager = Manager::new(store, Arc::new(FailedHooks::default()));
-    manager.configure(services, OWN);
+    manager.configure(by_name(services));
     manager
 }
 
@@ -303,7 +317,7 @@ async fn a_failed_hook_is_reported() {
     let failed = Arc::new(FailedHooks::default());
     let mut manager = Manager::new(Store::open(directory.path()).0, failed.clone());
     let web = LvsService { on_up: Some(vec!["false".to_owned()]), ..service(&[1]) };
-    manager.configure(&[web], OWN);
+    manager.configure(by_name(&[web]));
     table.pass_until(&mut manager, |_| *failed.0.lock().unwrap() == ["on_service_up"]).await;
 }
 
@@ -343,7 +357,7 @@ async fn a_check_that_cannot_run_changes_nothing() {
     let missing = directory.path().join("missing").display().to_string();
     let mut web = checked(LvsProbe::Command(vec![missing], at(1)));
     web.servers[0].checks[0].fall = 1;
-    manager.configure(&[web], OWN);
+    manager.configure(by_name(&[web]));
     table.pass_until(&mut manager, |report| !report.problems.is_empty()).await;
     assert_eq!(table.services()[0].servers[0].weight, 3);
     assert_eq!(table.pass(&mut manager).await.evidence[&WEB].health, Health::Pending);
@@ -396,7 +410,7 @@ async fn the_newest_drain_mark_wins_and_survives_a_restart() {
     let weights: Vec<u32> = table.services()[0].servers.iter().map(|it| it.weight).collect();
     assert_eq!(weights, [0, 3]);
 
-    one.configure(&[service(&[2])], OWN);
+    one.configure(by_name(&[service(&[2])]));
     one.store.merge(&drained);
     assert!(!one.store.marks().contains_key(&at(1)));
 }
