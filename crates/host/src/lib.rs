@@ -13,6 +13,7 @@ pub mod kernel;
 pub mod lvs;
 mod nftables;
 mod owner;
+mod pacing;
 pub mod prevention;
 pub mod probe;
 mod resets;

@@ -17,6 +17,7 @@ use vipward_sys::http::{HttpClient, HttpError};
 use super::balancer::loopback_target;
 use super::reporter::{Reporter, Stopped};
 use super::{CheckError, FailureReasons};
+use crate::pacing::Pacing;
 
 const TOO_MANY_REQUESTS: u16 = 429;
 const SERVICE_UNAVAILABLE: u16 = 503;
@@ -53,7 +54,7 @@ impl SiteCheck {
         Ok(())
     }
 
-    /// Starts a run every interval, without waiting for earlier ones, and reports the results in that order.
+    /// Starts a run every interval, as far as the open ones allow, and reports the results in that order.
     pub(super) async fn repeat(
         self,
         mut reporter: Reporter,
@@ -75,17 +76,18 @@ impl SiteCheck {
 
         let mut ticks = interval(check.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Bounded, because every run ends within `response_limit`.
+        let mut pacing = Pacing::new(u128::from(check.fall) + 1);
         let mut running = FuturesOrdered::new();
         loop {
             tokio::select! {
-                _ = ticks.tick() => running.push_back(run()),
+                _ = ticks.tick(), if pacing.allows_another(running.len()) => running.push_back(run()),
                 Ok(()) = run_now.changed(), if running.is_empty() => ticks.reset_immediately(),
                 Some((began, outcome, result)) = running.next() => {
                     reasons.set_certificate(reporter.id, self.client.certificate());
                     reporter.describe_run(began, &result, None).await?;
 
                     let (check, took) = (reporter.id, clock::now().since(began));
+                    pacing.is_slow = took > reporter.check.interval;
                     reporter.send(Input::ComparativeResult { check, outcome, took }).await?;
                 }
             }

@@ -17,6 +17,8 @@ use vipward_sys::clock;
 use vipward_sys::http::{HttpClient, HttpError, HttpTarget, resolve};
 use vipward_sys::netlink::Netlink;
 
+use crate::pacing::Pacing;
+
 /// A request fails if its first SYN is lost. Otherwise, a long `timeout` would hide the outage of a failover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -48,7 +50,19 @@ pub struct Sample {
     pub outcome: Outcome,
 }
 
-/// Starts a request every interval, without waiting for earlier ones, and reports the results in that order. While
+impl Sample {
+    /// A request that may not even have connected has cost the site nothing.
+    fn was_slow(&self, interval: Duration) -> bool {
+        let limit = if matches!(self.outcome, Outcome::Unanswered(_)) {
+            CONNECT_TIMEOUT * 2
+        } else {
+            interval
+        };
+        self.ended.since(self.sent) > limit
+    }
+}
+
+/// Starts a request every interval, as far as the open ones allow, and reports the results in that order. While
 /// `obstacle` returns a reason, no request is sent and no result counts. The same holds while the target is an address
 /// of this host, or `intercepted` returns an outcome for it. Never returns.
 pub async fn run(
@@ -91,12 +105,16 @@ pub async fn run(
 
     let mut ticks = interval(probe.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Bounded, because every request ends within its timeout.
+    let mut pacing =
+        Pacing::new(CONNECT_TIMEOUT.as_millis() / probe.interval.as_millis().max(1) + 1);
     let mut in_flight = FuturesOrdered::new();
     loop {
         tokio::select! {
-            _ = ticks.tick() => in_flight.push_back(request()),
-            Some(sample) = in_flight.next() => report(sample),
+            _ = ticks.tick(), if pacing.allows_another(in_flight.len()) => in_flight.push_back(request()),
+            Some(sample) = in_flight.next() => {
+                pacing.is_slow = sample.was_slow(probe.interval);
+                report(sample);
+            }
         }
     }
 }
@@ -158,6 +176,34 @@ pub fn classify(error: &HttpError) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_slow_page_gets_one_request_at_a_time() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
+        let (interval, limit) = (Duration::from_millis(50), Duration::from_secs(60));
+        let probe = VipProbe { target, interval, timeout: limit, alarm_after: limit };
+
+        // A single worker, whose backlog would grow with every overlapping request.
+        let serve = async {
+            for _ in 0..25 {
+                let mut stream = listener.accept().await.unwrap().0;
+                assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                tokio::time::sleep(interval * 2).await;
+                stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            }
+        };
+        let mut samples = Vec::new();
+        tokio::select! {
+            () = serve => {}
+            () = run(&probe, || None, |_| None, |sample| samples.push(sample)) => {}
+        }
+
+        let [.., previous, last] = &samples[..] else { panic!("{samples:?}") };
+        assert!(last.sent >= previous.ended, "{samples:?}");
+    }
 
     #[test]
     fn a_local_problem_is_not_a_failure_of_the_vip() {
