@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
 
 use vipward_manifest::{Locator, MainProcess};
 use vipward_sys::procfs::{self, Process};
@@ -62,6 +63,11 @@ impl Balancer {
             reader.report(format!("cannot read the kernel's sockets: {error}"));
             Vec::new()
         });
+
+        let redirect_targets = Arc::new(reader.redirect_targets);
+        for listener in &mut listeners {
+            listener.frontend.redirect_targets = Arc::clone(&redirect_targets);
+        }
 
         if let Some(container) = container.as_mut().filter(|container| container.has_own_network) {
             container.listeners = std::mem::take(&mut listeners);

@@ -1,7 +1,9 @@
 //! A listening socket, and what the configuration specifies for its connections.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use crate::{Route, Routes};
 
@@ -65,6 +67,8 @@ pub struct Frontend {
     pub has_backend: bool,
     /// Whether HAProxy answers any requests from a cache.
     pub has_cache: bool,
+    /// How the URLs or paths begin to which any rule of the load balancer redirects.
+    pub redirect_targets: Arc<BTreeSet<String>>,
     /// Whether HAProxy has no backend for a request that matches no rule, and responds with status 503.
     pub lacks_default_backend: bool,
     /// HAProxy's `maxconn`, if this frontend can be full while others still accept connections.

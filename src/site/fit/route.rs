@@ -32,11 +32,14 @@ pub(crate) async fn review_checks(
     me: NodeId,
     listeners: &[Listener],
 ) -> Vec<String> {
+    let is_limited = listeners.iter().any(|listener| listener.frontend.counts_requests);
+
     let mut reviews = Vec::new();
     for check in config.checks_of(me).filter(|check| check.effect == CheckEffect::Comparative) {
         if let CheckKind::Http { url } = &check.kind {
             reviews.push(async move {
-                Some(warning(config, check, url, interception(url, listeners).await?))
+                let found = interception(url, listeners).await?;
+                Some(warning(config, check, url, found, is_limited))
             });
         }
     }
@@ -109,8 +112,8 @@ impl LocalRequest<'_> {
                 && self.send().await.is_some_and(|response| response.headers().contains_key(AGE))
     }
 
-    /// Where the load balancer redirects this request. On a route to a backend, only a redirect to the same path counts,
-    /// as for HTTPS or a canonical name. Any other is probably the backend's own, such as to its login page.
+    /// Where the load balancer redirects this request. On a route to a backend, a redirect counts only if a rule names its
+    /// destination, or if it keeps the path, as for HTTPS. Any other is probably the backend's own, such as to its login page.
     async fn redirect(&self) -> Option<HttpTarget> {
         let response = self.send().await.filter(|response| response.status().is_redirection())?;
         let location = response.headers().get(LOCATION)?.to_str().ok()?;
@@ -126,7 +129,11 @@ impl LocalRequest<'_> {
             if is_relative { origin + location } else { location.to_owned() }.parse().ok()?;
 
         let keeps_path = !is_relative && location.path() == self.target.path();
-        (keeps_path || self.route() == Some(Route::Local)).then_some(location)
+        let url = location.to_string();
+        let mut targets = self.listener.frontend.redirect_targets.iter();
+        let has_rule =
+            targets.any(|target| url.starts_with(target) || location.path().starts_with(target));
+        (keeps_path || has_rule || self.route() == Some(Route::Local)).then_some(location)
     }
 
     /// The request for `location`, if this load balancer serves it. No request ever leaves this host.
@@ -160,7 +167,13 @@ fn scheme(target: &HttpTarget) -> &'static str {
     if target.is_https() { "https" } else { "http" }
 }
 
-fn warning(config: &Config, check: &Check, request: &HttpTarget, found: Interception) -> String {
+fn warning(
+    config: &Config,
+    check: &Check,
+    request: &HttpTarget,
+    found: Interception,
+    is_limited: bool,
+) -> String {
     let problem = match found {
         Interception::Cache => {
             "requests a cached page, so it can miss a failure, or move the VIP to an empty cache"
@@ -174,8 +187,13 @@ fn warning(config: &Config, check: &Check, request: &HttpTarget, found: Intercep
         }
     };
 
+    let exemption = if is_limited {
+        "exempt the nodes and the loopback address from rate limits, "
+    } else {
+        ""
+    };
     printable(&format!(
-        "check {} {problem}; on every node, {correction}, and run `sudo vipward reload`",
+        "check {} {problem}; on every node, {exemption}{correction}, and run `sudo vipward reload`",
         check.name
     ))
 }

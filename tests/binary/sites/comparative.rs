@@ -110,7 +110,13 @@ fn a_cached_page_gets_no_check_and_an_existing_check_gets_a_warning() {
 
 #[test]
 fn a_new_redirect_is_reported_with_a_correction_that_works() {
-    let sites: [fn(&mut Node); 4] = [
+    let sites: [fn(&mut Node); 6] = [
+        |node| {
+            node.start_haproxy(&format!(
+                "{HAPROXY}\n http-request redirect location /app if {{ path / }}"
+            ))
+        },
+        |node| node.start_nginx(&server(&["listen 80; rewrite ^/$ /en/?a=1 redirect;", PROXY])),
         |node| {
             node.start_haproxy(&format!("{HAPROXY}\n bind :443 ssl crt ROOT/site.pem\n redirect scheme https unless {{ ssl_fc }}"))
         },
