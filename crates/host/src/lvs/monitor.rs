@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_config::{LvsForward, LvsOnDown};
 use vipward_core::{AlarmName, Director, Forwarding, Input};
@@ -28,7 +28,7 @@ use super::{
     reconcile, sync,
 };
 
-/// How long changes of health are collected before an extra poll applies them.
+/// The shortest pause between two polls, in which further changes of health are collected.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// How often the table's file is read. It changes rarely, and reading it needs the disk.
 const FILE_POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -104,10 +104,12 @@ impl<'a> LvsMonitor<'a> {
             if self.report(seen).await.is_err() {
                 return;
             }
+
+            let earliest = Instant::now() + BATCH_DELAY;
             tokio::select! {
                 () = sleep(POLL_INTERVAL) => {}
                 () = self.source_nat.damaged() => {}
-                () = manager.changed() => sleep(BATCH_DELAY).await,
+                () = manager.changed() => sleep_until(earliest).await,
             }
         }
     }
