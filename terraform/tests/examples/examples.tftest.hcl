@@ -219,6 +219,71 @@ run "active-active-invalid-dns" {
   expect_failures = [var.dns]
 }
 
+run "lvs" {
+  command = plan
+  module {
+    source = "./examples/lvs"
+  }
+  override_data {
+    target = data.aws_subnet.first
+    values = { vpc_id = "vpc-0abc" }
+  }
+  variables {
+    ami_id = null
+  }
+  override_data {
+    target = data.aws_ami.debian
+    values = { id = "ami-0abc" }
+  }
+  override_resource {
+    target          = aws_instance.server["web-a1"]
+    override_during = plan
+    values          = { private_ip = "10.0.1.31" }
+  }
+  override_resource {
+    target          = aws_instance.server["web-a2"]
+    override_during = plan
+    values          = { private_ip = "10.0.1.32" }
+  }
+  override_resource {
+    target          = aws_instance.server["web-b1"]
+    override_during = plan
+    values          = { private_ip = "10.0.2.31" }
+  }
+  override_resource {
+    target          = aws_instance.server["web-b2"]
+    override_during = plan
+    values          = { private_ip = "10.0.2.32" }
+  }
+  assert {
+    condition     = alltrue([for ip in output.servers : strcontains(output.configuration, "\"${ip}:80\"")])
+    error_message = "A server is missing from the LVS service."
+  }
+  assert {
+    condition     = toset(values(aws_instance.server)[*].subnet_id) == toset(["subnet-a", "subnet-b"])
+    error_message = "The servers must be in both directors' zones."
+  }
+  assert {
+    condition     = strcontains(output.configuration, "forward = \"full-nat\"")
+    error_message = "Without return routes, the service requires full NAT."
+  }
+}
+
+run "lvs-in-one-zone" {
+  command = plan
+  module {
+    source = "./examples/lvs"
+  }
+  override_data {
+    target = data.aws_subnet.first
+    values = { vpc_id = "vpc-0abc" }
+  }
+  variables {
+    servers = { one = 0, two = 0 }
+  }
+  expect_failures = [var.servers]
+}
+
 run "two-tier" {
   command = plan
   module {

@@ -135,6 +135,7 @@ STEPS = (
 UNAVAILABLE = {
     "example-dual-stack": (EXAMPLE, "the ipv6 steps test the same layout"),
     "example-cross-az-overlay": (EXAMPLE, "it requires your own image; subnet-failover tests a route"),
+    "example-lvs": (EXAMPLE, "the run deploys no real servers"),
     "example-two-tier": (EXAMPLE, "it requires your own image"),
     "example-existing-instances": (EXAMPLE, "it requires your own instances"),
 }
