@@ -407,6 +407,8 @@ part_rollout() {
     prepared package/test || return 0
     count tests/installed/rollout.py
     count tests/installed/role.py
+    build_program
+    count tests/installed/role_lvs.py
 }
 
 # acceptance [ARGUMENT...]

@@ -1,4 +1,7 @@
 # The changes that a running daemon reloads.
+- name: Prepare LVS
+  ansible.builtin.import_tasks: lvs.yml
+
 - name: Copy the cluster key
   ansible.builtin.copy:
     src: "{{ vipward_key_file }}"
@@ -47,3 +50,12 @@
       changed_when: true
     - name: Stop the deployment
       ansible.builtin.fail: {msg: "The change failed on {{ inventory_hostname }}, whose files have been restored."}
+
+# This is last, so that a node whose vipward.toml was restored still boots with the settings for that file.
+- name: Make the director's modules and kernel settings persistent
+  when: vipward_is_director
+  block:
+    - name: Write the list of modules
+      ansible.builtin.copy: {content: "ip_vs\nvxlan\n", dest: /etc/modules-load.d/vipward-lvs.conf, mode: "0644"}
+    - name: Write the kernel settings
+      ansible.builtin.template: {src: lvs-sysctls.conf.j2, dest: /etc/sysctl.d/60-vipward-lvs.conf, mode: "0644"}
