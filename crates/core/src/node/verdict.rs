@@ -75,20 +75,24 @@ impl Node {
         }
 
         let probe_fails = self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
-            || holder == self.shared.config.me && self.all_peer_probes_fail(group);
+            || self.all_probes_fail(group, holder);
         probe_fails.then_some(Outage::ProbeFails { holder })
     }
 
-    /// Whether every reachable peer that can probe reports `vip-unreachable`. The master cannot probe its own VIP.
-    fn all_peer_probes_fail(&self, group: &Group) -> bool {
-        let fails = |peer| self.has_alarm(peer, AlarmName::VipUnreachable(group.id));
-        let cannot_probe = |peer| {
-            self.has_alarm(peer, AlarmName::ProbeUnanswered(group.id))
-                || self.shared.lvs_report(peer, group.id).is_some()
+    /// Whether every reachable node that can probe reports `vip-unreachable`. The other nodes depend on those reports.
+    fn all_probes_fail(&self, group: &Group, holder: NodeId) -> bool {
+        let shared = &self.shared;
+        let fails = |node| self.has_alarm(node, AlarmName::VipUnreachable(group.id));
+        let cannot_probe = |node| {
+            node == holder
+                || self.has_alarm(node, AlarmName::ProbeUnanswered(group.id))
+                || shared.lvs_report(node, group.id).is_some()
         };
 
-        let peers = || self.shared.config.peers().filter(|it| self.shared.live_beat(*it).is_some());
-        peers().any(fails) && peers().all(|peer| fails(peer) || cannot_probe(peer))
+        let peers = || shared.config.peers().filter(|peer| shared.live_beat(*peer).is_some());
+        peers().any(fails)
+            && cannot_probe(shared.config.me)
+            && peers().all(|peer| fails(peer) || cannot_probe(peer))
     }
 
     /// Assesses a group's health, given that `next` is the standby that would take over if the master failed.

@@ -205,6 +205,19 @@ fn failing_probe_does_not_hide_a_known_cause() {
 }
 
 #[test]
+fn standby_that_cannot_probe_reports_the_outage_that_the_witness_has_found() {
+    let mut net = Net::settled();
+    for (node, with, expected) in [
+        (W, AlarmName::VipUnreachable(WEB), Level::Ok),
+        (B, AlarmName::ProbeUnanswered(WEB), Level::Down),
+    ] {
+        net.input(node, Input::Problems { with, problems: vec!["no response".into()] });
+        net.run(H * 2);
+        assert_eq!(verdict(&net, B).finding.level(), expected);
+    }
+}
+
+#[test]
 fn lasting_random_errors_of_a_shared_backend_move_nothing() {
     let (mut site, mut random) = (Site::new(), Random::new(1));
     site.run(1_800, |_, _, _| fails_if(random.below(100) < 30));

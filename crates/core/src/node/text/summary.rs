@@ -2,6 +2,7 @@
 
 use crate::election::group::{Group, Role};
 use crate::node::Node;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Outage, Risk, ServiceHealth};
@@ -166,7 +167,9 @@ impl Node {
             Outage::NotForwarding { holder } => {
                 format!("{} holds {what}, but cannot forward an LVS service", name(holder))
             }
-            Outage::ProbeFails { holder } if *holder == self.shared.config.me => {
+            Outage::ProbeFails { holder }
+                if !self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id)) =>
+            {
                 format!("{} has {what}, but the VIP probes from its peers fail", name(holder))
             }
             Outage::ProbeFails { holder } => {
