@@ -1,4 +1,5 @@
 """LVS before Nginx in one cluster of four voters: a pair of directors, and a pair of web servers whose address is LVS's only real server."""
+import random
 from contextlib import closing
 
 import network
@@ -14,7 +15,7 @@ WEB = "10.0.1.60"  # Clients do not know it.
 DIRECTORS, SERVERS = ("lvs-a", "lvs-b"), ("web-a", "web-b")
 REQUEST_MS = 100
 INTERRUPTION_MS = 5000
-CONTENT = b"".join(b"%07d\n" % number for number in range(1 << 20))  # No two places of it are alike.
+CONTENT = random.Random(0).randbytes(8 << 20)  # No two places of it are alike.
 RULES = f"-A -t {ADDRESS}:80 -s {HASHING}\n-a -t {ADDRESS}:80 -r {WEB}:80 -m\n"
 NGINX = """\
 daemon off;
