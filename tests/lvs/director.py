@@ -73,7 +73,7 @@ class Directors(Cluster):
 def prepare_server(name):
     """A real server has the service's address, and does not say so. What it sends from there goes to clients, all else by the route table."""
     network.set_sysctls(name, ipv4__conf__all__arp_ignore=1, ipv4__conf__all__arp_announce=2)
-    network.run("ip", "-n", name, "-batch", "-", text=f"link set tunl0 up\naddr add {ADDRESS}/32 dev lo\n"
+    network.run("ip", "-n", name, "-batch", "-", text=f"link set tunl0 up\naddr add {ADDRESS}/32 dev tunl0\n"
         f"route add {network.CLIENTS} via {network.GATEWAY} dev eth0\n"
         f"rule add from {ADDRESS} lookup 9\nroute add {network.CLIENTS} dev eth0 table 9\n")  # fmt: skip
 

@@ -18,10 +18,11 @@ from pathlib import Path
 ADDRESSES = {
     "client": "10.0.9.100", "api": "10.0.1.2", "lb-a": "10.0.1.11", "lb-b": "10.0.1.12", "witness": "10.0.1.13",
     "rs1": "10.0.1.21", "rs2": "10.0.1.22", "rs3": "10.0.1.23", "lvs-a": "10.0.1.31", "lvs-b": "10.0.1.32", "web-a": "10.0.1.41", "web-b": "10.0.1.42",
-    "router": "10.0.1.254", "nat1": "10.0.2.11", "nat2": "10.0.2.12", "outside": "172.16.9.100",
+    "router": "10.0.1.254", "nat1": "10.0.2.11", "nat2": "10.0.2.12", "nat3": "10.0.4.11", "outside": "172.16.9.100",
 }  # fmt: skip
 CLIENTS = "10.0.9.0/24"
 GATEWAY = "10.0.1.1"  # Where real servers send what is for clients: to the director, as the route table says.
+UBUNTU_SYSCTLS = {"all/rp_filter": 2, "default/rp_filter": 2, "default/promote_secondaries": 1, "default/accept_source_route": 0}
 SPACES = Path("/run/netns")
 CLONE_NEWNET, MS_BIND = 0x40000000, 4096
 SIOCSIFFLAGS, SIOCSIFADDR, SIOCSIFNETMASK, SIOCSARP = 0x8914, 0x8916, 0x891C, 0x8955
@@ -65,7 +66,7 @@ def interface_id(name):
 
 
 def mac(digits):
-    return bytes.fromhex("0200" + digits)
+    return bytes.fromhex("0676" + digits)  # As the simulated cloud reports it.
 
 
 def set_sysctls(name, **values):
@@ -119,6 +120,8 @@ def add_space(name):
         Path("/proc/sys/net", key).write_text("1", encoding="ascii")
     for key in ("ipv4/conf/all/send_redirects", "ipv4/conf/default/send_redirects"):
         Path("/proc/sys/net", key).write_text("0", encoding="ascii")
+    for key, value in UBUNTU_SYSCTLS.items():
+        Path("/proc/sys/net/ipv4/conf", key).write_text(str(value), encoding="ascii")
 
 
 def halt(*names):
