@@ -4,11 +4,16 @@ import os
 import re
 import subprocess
 import time
+from pathlib import Path
 
+import firewall
 import guide
+import internet
 import network
 import vpc
 from cluster import BINARY, ENVIRONMENT
+from director import wait_for_sync
+from paused_downloads import PausedDownloads
 from vpc import DIRECTORS, LARGE, Vpc, fetch
 from waiting import demand, wait_until
 
@@ -43,12 +48,47 @@ class Generated(Nat):
             command = [BINARY, "init", *(f"--{name}={value}" for name, value in options.items())]
             done = subprocess.run(command, capture_output=True, text=True, check=False, env=os.environ | ENVIRONMENT)
         demand(done.returncode == 0 and "--client-subnets" not in done.stderr, f"init: {done.stderr}")
+        self.instructions = done.stdout
         (self.sysctls,) = output.glob("60-*.conf")
         return (output / "vipward.toml").read_text(encoding="utf-8") + self.test_settings()
 
     def prepare(self):
         for name in DIRECTORS:
             guide.execute(name, f"sysctl -p {self.sysctls}")
+
+
+class Firewalled(Generated):
+    def prepare(self):
+        super().prepare()
+        firewall.install(firewall.listed(self.instructions), self.servers, self.vip)
+
+
+class SharedAddress(Nat):
+    """NAT with `sync`, and an Elastic IP on the directors' primary addresses."""
+
+    vip = internet.ELASTIC_IP
+    clients = ("outside",)
+    cloud_options = (internet.ALLOCATION,)
+
+    def text(self):
+        text = super().text().replace("10.0.1.50:80", "198.18.0.1:80")
+        return text.replace('"secondary-ip", ip = "10.0.1.50"', '"elastic-ip", allocation_id = "eipalloc-0abc"')
+
+    def prepare(self):
+        super().prepare()
+        internet.attach()
+        apply_on_directors("NAT with an Elastic IP")
+
+        # A server's packet that a director has forwarded uses the directors' route table.
+        senders = ", ".join(network.mac(network.number(network.ADDRESSES[name])).hex(":") for name in DIRECTORS)
+        with network.inside("router"):
+            network.run("nft", f"add rule ip internet in ether saddr {{ {senders} }} meta mark set meta mark | 2")
+            network.run("ip", "rule", "add", "fwmark", "2/2", "lookup", "main")
+
+
+def apply_on_directors(heading):
+    for name in DIRECTORS:
+        guide.execute(name, guide.block(heading, "sh").replace("10.0.1.11", network.ADDRESSES[name]))
 
 
 class Direct(Vpc):
@@ -63,7 +103,18 @@ class Direct(Vpc):
         for name in DIRECTORS:
             guide.execute(name, guide.block("Setup", "sh"))
         for name in self.servers:
-            guide.execute(name, guide.block(self.heading, "sh"))
+            guide.execute(name, self.server_recipe())
+
+    def server_recipe(self):
+        return guide.block(self.heading, "sh")
+
+
+class Tunnel(Direct):
+    def text(self):
+        return super().text().replace('"direct"', '"tunnel"')
+
+    def server_recipe(self):
+        return re.sub(r"ExecStart=ip address.*\n", guide.block(self.heading, "ini"), super().server_recipe())
 
 
 class TwoMachines(Direct):
@@ -87,6 +138,64 @@ def large_responses_arrive(cluster):
     for _ in cluster.servers * 2:
         received = fetch("outside", cluster.vip, "/large")
         demand(len(received) == LARGE, f"behind the smaller MTU: {received[:40]}")
+
+
+def a_server_reboots(cluster):
+    cluster.reboot(cluster.servers[0])
+    cluster.wait_served(cluster.servers)
+
+
+def both_directors_reboot(cluster):
+    """Follows docs/changes.md, and ends with a switchover, so that each director serves after its reboot."""
+    for name in (cluster.standby(), cluster.master()):
+        cluster.operate(name, "maintenance", "on")
+        cluster.reboot(name)
+        cluster.operate(name, "maintenance", "off")
+        cluster.operate(name, "wait")
+        cluster.wait_served(cluster.servers)
+    the_vip_is_switched_over(cluster)
+
+
+def the_vip_is_switched_over(cluster):
+    successor = cluster.standby()
+    cluster.operate(cluster.master(), "switchover", "web")
+    wait_until(f"{successor} is master", lambda: cluster.master() == successor)
+    cluster.wait_served(cluster.servers)
+
+
+def downloads_survive_a_switchover(cluster):
+    with PausedDownloads(cluster) as downloads:
+        cluster.require_served(cluster.servers)
+        wait_for_sync(cluster.standby(), downloads)
+        the_vip_is_switched_over(cluster)
+        downloads.finish()
+
+
+def the_servers_regain_the_internet(cluster):
+    cluster.start_server("outside")
+    demand(fetch("nat1", network.ADDRESSES["outside"]) == "TimeoutError", "the recipe is unnecessary")
+
+    apply_on_directors("The real servers' own traffic")
+    the_servers_reach_the_internet(cluster)
+
+
+def the_servers_reach_the_internet(cluster):
+    for name in cluster.servers:
+        answer = fetch(name, network.ADDRESSES["outside"])
+        demand(answer == "outside", f"{name} got {answer} from the internet")
+
+
+def untranslated_replies_are_dropped(cluster):
+    demand(fetch("client", network.ADDRESSES["nat1"]) == "nat1", "the recipe is unnecessary")
+
+    apply_on_directors("NAT")
+    no_untranslated_reply_arrives(cluster)
+
+
+def no_untranslated_reply_arrives(cluster):
+    """The reply to a direct request passes through the master, which has no record of its connection."""
+    demand(fetch("client", network.ADDRESSES["nat1"]) == "TimeoutError", "an untranslated reply arrived")
+    cluster.require_served(cluster.servers)
 
 
 def a_server_is_drained(cluster):
@@ -232,25 +341,16 @@ class Translated(Nat):
         self.prepare()
 
 
-def translate(cluster, rules, commands):
-    with open("/etc/lvs.nft", "w", encoding="ascii") as file:
-        file.write(rules)
-    servers = "".join(f"ipvsadm -a -t 198.18.0.1:80 -r {network.ADDRESSES[name]} -m\n" for name in cluster.servers)
-    guide.execute("lb-a", f"{commands}\nipvsadm -A -t 198.18.0.1:80 -s rr\n{servers}")
-
-
-def the_guides_rules_are_loaded(cluster):
-    heading = "NAT with an Elastic IP"
-    translate(cluster, guide.block(heading, "text").replace("10.0.1.10", cluster.vip), guide.block(heading, "sh"))
-
-
 def the_examples_rules_are_loaded(cluster):
     text = (guide.REPOSITORY / "terraform/examples/two-tier/main.tf").read_text(encoding="utf-8")
     rules = re.search(r"cat > /etc/lvs.nft <<'END'\n(.*?)^    END", text, re.M | re.S)[1]
     rules = rules.replace("${local.service}", "198.18.0.1").replace("${local.web}", "10.0.2.0/24")
-    translate(
-        cluster, rules, f"ip address replace 198.18.0.1/32 dev lo scope host\nnft -D self={cluster.vip} -f /etc/lvs.nft"
-    )
+    with network.inside("lb-a"):
+        Path("/run/lvs.nft").write_text(rules, encoding="ascii")
+        network.run("nft", "-D", f"self={cluster.vip}", "-f", "/run/lvs.nft")
+        network.run("ip", "address", "replace", "198.18.0.1/32", "dev", "lo", "scope", "host")
+        servers = "".join(f"-a -t 198.18.0.1:80 -r {network.ADDRESSES[name]} -m\n" for name in cluster.servers)
+        network.run("ipvsadm", "-R", text=f"-A -t 198.18.0.1:80 -s rr\n{servers}")
 
 
 TESTS = {
@@ -259,15 +359,20 @@ TESTS = {
     ),
     "recipes: the file that init writes serves them, and survives disabled IP forwarding": scenario(Generated, the_master_stops_forwarding),
     "recipes: the guide's direct routing serves them through each failure": scenario(
-        Direct, large_responses_arrive, only_the_witness_probes, a_server_is_drained, the_master_loses_its_servers,
+        Direct, large_responses_arrive, only_the_witness_probes, a_server_reboots, a_server_is_drained, the_master_loses_its_servers,
         a_drain_with_persistence_requires_its_setting, the_master_dies,
     ),
+    "recipes: the guide's tunnelling serves them, also after a server's reboot": scenario(Tunnel, large_responses_arrive, a_server_reboots),
 }  # fmt: skip
 # These require nftables, which User-Mode Linux lacks.
 NFTABLES_TESTS = {
     "nftables: two directors that are also the real servers": scenario(
         TwoMachines, large_responses_arrive, a_server_is_drained, the_master_loses_the_other_server, the_masters_daemon_crashes, the_master_dies,
     ),
-    "nftables: the guide's rules for an Elastic IP deliver large responses": scenario(Translated, the_guides_rules_are_loaded, large_responses_arrive),
+    "nftables: the guide's NAT recipes for an Elastic IP survive reboots": scenario(
+        SharedAddress, large_responses_arrive, the_servers_regain_the_internet, untranslated_replies_are_dropped, both_directors_reboot,
+        large_responses_arrive, the_servers_reach_the_internet, no_untranslated_reply_arrives, downloads_survive_a_switchover,
+    ),
+    "nftables: init's firewall list suffices for NAT with sync": scenario(Firewalled, large_responses_arrive, downloads_survive_a_switchover),
     "nftables: the two-tier example's rules deliver large responses": scenario(Translated, the_examples_rules_are_loaded, large_responses_arrive),
 }  # fmt: skip

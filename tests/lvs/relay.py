@@ -11,6 +11,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "lab"))
 
 import http1
+import internet
 import network
 from ec2_query import Query
 from records import Lines, now
@@ -28,6 +29,9 @@ def moved(query):
 
 def follow(query, moves):
     interface = query.get("NetworkInterfaceId")
+    if query.operation == "AssociateAddress" and not query.dry_run:
+        primary = socket.inet_ntoa(bytes.fromhex(interface.removeprefix("eni-")))
+        internet.associate(query.get("PrivateIpAddress") or primary)
     for address in moved(query):
         for name in os.listdir("/run/netns"):
             network.lead(name, address, interface)

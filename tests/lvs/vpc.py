@@ -2,6 +2,7 @@
 
     10.0.1.0/24  directors, witness, API        10.0.9.100    a client inside the VPC
     10.0.2.0/24  real servers behind NAT        172.16.9.100  a client outside it, behind a link with an MTU of 1,400
+    10.0.4.0/24  a further real server
 
 The servers behind NAT have their own route table, with the VPC's local route and the routes of the configuration.
 """
@@ -12,6 +13,7 @@ import sys
 import tomllib
 import urllib.request
 
+import guide
 import network
 from cluster import BINARY, HERE, TIMING, Cluster, Machine, listens
 from configuration import table
@@ -31,6 +33,9 @@ http {{
   access_log off;
   server {{
     listen 80;
+    listen 443;
+    keepalive_timeout 900s;
+    location /healthz {{ if (-f {own}.unhealthy) {{ return 503; }} return 200; }}
     location / {{ return 200 {name}; }}
     location /large {{ alias {directory}/large; }}
   }}
@@ -44,6 +49,16 @@ def instance_id(name):
 
 def gateway(name):
     return network.ADDRESSES[name].rpartition(".")[0] + ".254"
+
+
+def join_subnet(name):
+    commands = f"addr flush dev eth0\naddr add {network.ADDRESSES[name]}/24 dev eth0\n"
+    if name == "router":
+        network.set_sysctls(name, ipv4__conf__all__rp_filter=0, ipv4__conf__eth0__rp_filter=0)
+    else:
+        commands += f"route add default via {gateway(name)}\n"
+        network.set_sysctls(name, ipv4__conf__all__send_redirects=1)  # The default, which only the flat network lacks.
+    network.run("ip", "-n", name, "-batch", "-", text=commands)
 
 
 def fetch(client, address, path="/"):
@@ -65,12 +80,19 @@ class Vpc(Cluster):
 
     vip = "10.0.1.50"
     routes = ()
+    clients = CLIENTS
+    # Machines besides the nodes, the clients and the initial servers.
+    spares = ()
+    secondary_addresses = {}
+    cloud_options = ()
+    checks_source = False
 
     def __init__(self, directory):
-        others = ("router", "outside", *(name for name in self.servers if name not in DIRECTORS))
+        others = ("router", "outside", *self.spares, *(name for name in self.servers if name not in DIRECTORS))
         super().__init__(directory, (), [], others=others)
         self.machines = {name: Machine(name, directory, "") for name in VOTERS}
         self.nginx = {}
+        guide.erase_disks()
 
     def start(self):
         self.route()
@@ -93,28 +115,57 @@ class Vpc(Cluster):
     def route(self):
         """Every machine reaches the other subnets only through the router."""
         for name in ("client", "api", *self.machines, *self.others):
-            address = network.ADDRESSES[name]
-            default = "" if name == "router" else f"route add default via {gateway(name)}\n"
-            network.run(
-                "ip", "-n", name, "-batch", "-", text=f"addr flush dev eth0\naddr add {address}/24 dev eth0\n{default}"
-            )
+            join_subnet(name)
         # LVS returns the router's own ICMP errors to it, addressed to a real server.
         network.set_sysctls(
             "router", ipv4__ip_forward=1, ipv4__conf__eth0__send_redirects=0, ipv4__conf__all__accept_local=1
         )
-        lines = [f"addr add {gateway(name)}/24 dev eth0" for name in ("nat1", *CLIENTS)]
+        lines = [f"addr add {gateway(name)}/24 dev eth0" for name in ("nat1", "nat3", *CLIENTS)]
         lines += ["rule add from 10.0.2.0/24 iif eth0 lookup 2", "route add throw 10.0.0.0/16 table 2"]
         lines += [f"route add {network.ADDRESSES['outside']} dev eth0 mtu lock 1400"]
         network.run("ip", "-n", "router", "-batch", "-", text="\n".join(lines) + "\n")
+
+    def addresses_of(self, name):
+        return [network.ADDRESSES[name], *self.secondary_addresses.get(name, ())]
+
+    def reboot(self, name):
+        """The machine loses everything except its files."""
+        machine = self.machines.get(name)
+        if machine:
+            machine.daemon.stop()
+        if name in self.nginx:
+            self.stop_server(name)
+        network.halt(name)
+
+        network.boot(name)
+        join_subnet(name)
+        guide.boot(name)
+        if name in self.nginx:
+            self.start_server(name)
+        if machine:
+            machine.start()
+            wait_until(f"{name} responds", machine.status)
+
+    def operate(self, name, *arguments):
+        """Runs a vipward command that must succeed, and returns its output."""
+        done = self[name].command(*arguments, within=180)
+        demand(done.returncode == 0, f"{name}: {' '.join(arguments)}: {done.stdout}{done.stderr}")
+        return done.stdout
+
+    def stop_server(self, name):
+        """Closes its ports. Its kernel still delivers the responses in progress."""
+        self.nginx[name].terminate()
+        self.nginx[name].wait()
 
     def start_cloud(self):
         first = network.interface_id(DIRECTORS[0])
         Lines(self.moves).write(at=now(), address=network.GATEWAY, to=first)
         network.lead("router", network.GATEWAY, first)
         options = [
-            f"--interface={network.interface_id(name)}={instance_id(name)},{network.ADDRESSES[name]}"
+            f"--interface={network.interface_id(name)}={instance_id(name)},{','.join(self.addresses_of(name))}"
             for name in DIRECTORS
         ]
+        options += self.cloud_options
         if self.routes:
             options.append(
                 "--route-table=rtb-0abc=" + ",".join(f"{destination}={first}" for destination in self.routes)
@@ -122,6 +173,9 @@ class Vpc(Cluster):
         self.run("api", BINARY, "simulated-cloud", "--listen", "127.0.0.1:4567", *options)
         self.run("api", sys.executable, HERE / "relay.py", self.moves)
         wait_until("the cloud answers", lambda: listens("api", 4566) and listens("api", 4567))
+        if self.checks_source:
+            return
+
         for name in DIRECTORS:
             call = f"Action=ModifyNetworkInterfaceAttribute&NetworkInterfaceId={network.interface_id(name)}&SourceDestCheck.Value=false"
             with network.inside("api"):
@@ -177,7 +231,7 @@ class Vpc(Cluster):
     def require_served(self, servers):
         """Every request of both clients is answered, by exactly these servers."""
         answers = collections.Counter()
-        for client in CLIENTS * (REQUESTS // 2):
+        for client in self.clients * (REQUESTS // len(self.clients)):
             answer = fetch(client, self.vip)
             demand(answer in servers, f"{client} got {answer} instead of an answer from {servers}")
             answers[answer] += 1
