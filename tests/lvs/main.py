@@ -15,12 +15,14 @@ import checker
 import cleanup
 import differential
 import failover
+import full_nat
 import load
 import managed
 import network
 import recipes
 import returning
 import table
+import waiting
 from cluster import TIMING, fresh
 from waiting import Unmet
 
@@ -66,8 +68,9 @@ def main():
     TIMING["misses"] = 5  # All machines share one CPU, which a booting machine can occupy for half a second.
     tests = TESTS
     if words[:1] == ["nftables"]:
-        tests, words = recipes.NFTABLES_TESTS, words[1:]
+        tests, words = full_nat.TESTS | recipes.NFTABLES_TESTS, words[1:]
         TIMING["heartbeat_interval"] = "1s"  # The emulated CPU is ten times slower.
+        waiting.POLL_SECONDS = 0.5
     wanted = {title: test for title, test in tests.items() if not words or any(word in title for word in words)}
     if not wanted:
         sys.exit("no test is called so; there are:\n" + "\n".join(f"  {title}" for title in tests))

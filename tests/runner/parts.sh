@@ -430,7 +430,12 @@ part_lab() { suite tests/lab/run --at-once "$labs" --alone skip; }
 
 part_lab-alone() { suite tests/lab/run --alone only --directory "$logs/lab-alone"; }
 
-part_lvs() { suite tests/lvs/run "director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes"; }
+part_lvs() {
+    prepared tests/lvs/run || return 0
+    build_program
+    count tests/lvs/run "director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes"
+    count tests/lvs/run nftables "first command serves"
+}
 
 part_lvs-all() { suite tests/lvs/run; }
 
