@@ -19,8 +19,10 @@ import full_nat
 import load
 import managed
 import network
+import real_servers
 import recipes
 import returning
+import synchronization
 import table
 import waiting
 from cluster import TIMING, fresh
@@ -28,6 +30,7 @@ from waiting import Unmet
 
 MODULES = ("ip_vs", "ip_vs_rr", "ip_vs_mh", "ip_vs_wlc", "ip_vs_wrr", "veth", "bridge", "ipip", "vxlan")
 TESTS = {**failover.TESTS, **returning.TESTS, **checker.TESTS, **cascade.TESTS, **cleanup.TESTS, **differential.TESTS, **managed.TESTS, **recipes.TESTS}
+TESTS |= real_servers.TESTS | synchronization.TESTS
 LAST_EVENTS = 8
 COMMANDS = {"table": table.show, "load": load.show, "check-load": check_load.show}
 

@@ -32,7 +32,7 @@ events {{}}
 http {{
   access_log off;
   server {{
-    listen 80;
+    listen 80 sndbuf=128k;  # Holds all of /large.
     listen 443;
     keepalive_timeout 900s;
     location /healthz {{ if (-f {own}.unhealthy) {{ return 503; }} return 200; }}
