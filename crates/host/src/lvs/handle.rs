@@ -99,7 +99,14 @@ impl Settings {
             .addresses
             .iter()
             .any(|address| matches!(address, Address::Command { .. }) && address.ip().is_none());
-        let vips = config.vips().chain(arrivals.iter().flatten().copied());
+        // A file may have a separate service for each director, which only that director needs.
+        let of_others = others.iter().flat_map(|(_, node)| {
+            node.links
+                .iter()
+                .map(SocketAddr::ip)
+                .chain(group.elastic_arrivals(&node.name).flatten())
+        });
+        let vips = config.vips().chain(arrivals.iter().flatten().copied()).chain(of_others);
 
         Some(Self {
             sync: to.map(|to| SyncTunnel { from, to, port: wanted.port }),
@@ -171,6 +178,7 @@ mod tests {
                 Settings::new(&config::parse(&text, "vipward.toml").unwrap(), NodeId(0)).unwrap();
             let names: Vec<_> = settings.services.keys().map(ToString::to_string).collect();
             assert_eq!(names, expected, "{addresses} {forward}");
+            assert!(settings.vips.unwrap().contains(&[10, 0, 1, 11].into()));
         }
     }
 }

@@ -73,7 +73,7 @@ pub struct Settings {
     pub own: IpAddr,
     /// The declared services, by their names in this director's kernel.
     pub services: BTreeMap<ServiceName, LvsService>,
-    /// The addresses that this director has while it is master; `None` if they are not all known.
+    /// The addresses at which clients may arrive on any master; `None` if they are not all known.
     pub vips: Option<Vec<IpAddr>>,
     /// The other directors.
     pub others: Vec<NodeId>,

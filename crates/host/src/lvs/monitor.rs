@@ -366,8 +366,9 @@ impl<'a> LvsMonitor<'a> {
 
 /// A failed query is no evidence, unless the kernel has no route at all.
 async fn may_be_local(ip: IpAddr) -> bool {
-    let is_local = async { Netlink::open()?.is_local(ip).await };
-    is_local.await.unwrap_or_else(|error| !is_errno(&error, Errno::NETUNREACH))
+    let Ok(netlink) = Netlink::open() else { return true };
+    netlink.is_local(ip).await.unwrap_or_else(|error| !is_errno(&error, Errno::NETUNREACH))
+        || netlink.has_policy_local_route(ip).await.unwrap_or(true)
 }
 
 /// Reads the table's file periodically, in its own task so that a hanging disk blocks nothing else.

@@ -17,7 +17,7 @@ use super::{Netlink, tunnel};
 pub const BRIDGE_TUNNEL: &str = "vipward-bridge";
 
 /// `RT_TABLE_LOCAL`.
-const LOCAL_TABLE: u32 = 255;
+pub(super) const LOCAL_TABLE: u32 = 255;
 /// The IPv4 settings of the interface, by their `IPV4_DEVCONF_*` numbers: a loose `rp_filter`, `accept_local` and
 /// `src_valid_mark`. Together they admit a marked packet from any source, including this host.
 const IPV4_SETTINGS: [(u16, u32); 3] = [LOOSE_FILTER, (23, 1), (24, 1)];

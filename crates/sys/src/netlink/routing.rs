@@ -60,6 +60,21 @@ impl Netlink {
             .is_some_and(|it| it.header.kind == RouteType::Local))
     }
 
+    /// Whether policy routing may deliver further addresses of the family of `ip` to this host.
+    pub async fn has_policy_local_route(&self, ip: IpAddr) -> io::Result<bool> {
+        let query = match ip {
+            IpAddr::V4(_) => route().build(),
+            IpAddr::V6(_) => RouteMessageBuilder::<Ipv6Addr>::new().build(),
+        };
+        let routes: Vec<_> =
+            self.execute(self.handle.route().get(query).execute().try_collect()).await?;
+
+        Ok(routes.iter().any(|route| {
+            route.header.kind == RouteType::Local
+                && u32::from(route.header.table) != super::mesh::LOCAL_TABLE
+        }))
+    }
+
     /// The route to `to`; `None` if there is none, or if it has no gateway.
     pub async fn gateway_route(&self, to: Ipv4Addr) -> io::Result<Option<GatewayRoute>> {
         let attributes = self.look_up(route().destination_prefix(to, 32).build()).await?;
