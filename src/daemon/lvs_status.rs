@@ -33,6 +33,7 @@ pub(super) fn document(view: &LvsStatus, remaining: &Remaining) -> LvsDocument {
         connections: view.connections(),
         synced: view.synced,
         followed: None,
+        failure: view.failure.clone(),
         delivered: None,
         remark: view.remark.clone(),
         services: services.collect(),

@@ -7,7 +7,7 @@ use vipward_config::{Address, Config, Destination, Lvs, Node};
 
 const DEFAULT_ROUTE: &str = "the return route replaces the real servers' default route, so their own connections to the internet \
     fail unless the directors translate them; add source NAT (docs/lvs.md, The real servers' own traffic), or remove the routes \
-    and set forward = \"full-nat\"";
+    and set up full NAT (docs/lvs.md, Setup)";
 
 #[derive(Default)]
 pub(crate) struct Captured {

@@ -127,6 +127,11 @@ fn not_ready(status: &StatusDocument) -> Option<String> {
         return Some(format!("the state of {node} is {standing}: {reason}"));
     }
 
+    // A director becomes ineligible only once a peer has done better for a while.
+    if let Some(failure) = status.lvs.as_ref().and_then(|lvs| lvs.failure.as_ref()) {
+        return Some(format!("{node} cannot forward: {failure}"));
+    }
+
     // Until the first results arrive, the status cannot show that they fail.
     if status.preflight.checked_ms_ago.is_none() {
         return Some(format!("{node} has not finished its first preflight"));
@@ -224,7 +229,7 @@ mod tests {
         let link = json!({"up": true, "last_heard_ms": 900});
         let peer = |name: &str| json!({"name": name, "role": "-", "alarms": [], "links": [link]});
         let mut status = json!({
-            "node": "lb-b", "standing": "ready", "muted_ms": 0, "alarms": [], "drill": null,
+            "node": "lb-b", "standing": "ready", "muted_ms": 0, "alarms": [], "drill": null, "lvs": null,
             "preflight": {"checked_ms_ago": 1}, "reference": {"consistent": true},
             "checks": [{"state": "passing", "fatal": true, "passed_ms_ago": 900}], "peers": [peer("lb-a"), peer("witness")],
             "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "probe": null, "verdict": {
@@ -256,6 +261,11 @@ mod tests {
             ("/groups/0/quorum", json!(false), Condition::Quorum),
             ("/alarms", alarms("redundancy-lost"), Condition::Quorum),
             ("/alarms", alarms("voters-changing"), Condition::Quorum),
+            (
+                "/lvs",
+                json!({"connections": 0, "services": [], "failure": "-"}),
+                Condition::Eligible,
+            ),
             ("/standing", json!("probation"), Condition::Eligible),
             ("/preflight/checked_ms_ago", Value::Null, Condition::Eligible),
             ("/checks/0/state", json!("unknown"), Condition::Eligible),

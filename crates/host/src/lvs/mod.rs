@@ -105,6 +105,8 @@ pub struct LvsStatus {
     pub managed: Vec<ManagedService>,
     /// The managed services whose servers cannot be drained, each with the reason and the fix.
     pub drain_obstacles: BTreeMap<ServiceName, String>,
+    /// Why this director cannot forward a service, if it cannot.
+    pub failure: Option<String>,
     /// Whether connection synchronisation works; `None` if it is disabled.
     pub synced: Option<bool>,
     /// Why the kernel's table cannot be compared with its file, if it cannot.

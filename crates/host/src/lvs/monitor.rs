@@ -176,7 +176,7 @@ impl<'a> LvsMonitor<'a> {
         let wanted = sync.is_some();
         let sysctls = Sysctls::read();
 
-        let (view, missing, forwarding) = match seen {
+        let (mut view, missing, forwarding) = match seen {
             Err(error) => {
                 let manages = !self.settings.section.services.is_empty();
                 let problem = manages.then(|| format!("the LVS services are not managed: {error}"));
@@ -216,6 +216,7 @@ impl<'a> LvsMonitor<'a> {
                 (
                     LvsStatus {
                         group: Some(self.settings.section.group),
+                        failure: None,
                         services,
                         managed,
                         drain_obstacles,
@@ -227,6 +228,9 @@ impl<'a> LvsMonitor<'a> {
                 )
             }
         };
+
+        let failing = forwarding.as_ref().filter(|forwarding| forwarding.is_down);
+        view.failure = failing.map(|forwarding| forwarding.failures.join("; "));
 
         let director = Director {
             connections: wanted.then(|| view.connections()),

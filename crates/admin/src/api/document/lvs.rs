@@ -16,6 +16,9 @@ pub struct LvsDocument {
     pub followed: Option<LvsSyncDocument>,
     /// On a master, how many of its connections the standby has received.
     pub delivered: Option<LvsSyncDocument>,
+    /// Why this director cannot forward a service. Omitted if it can forward all of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
     /// Why vipward cannot compare the kernel's LVS table with `lvs.file`.
     pub remark: Option<String>,
     /// The virtual services.

@@ -192,6 +192,7 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
             connections: 180,
             synced: Some(true),
             followed: None,
+            failure: None,
             delivered: None,
             remark: None,
             services: vec![LvsServiceDocument {
