@@ -221,6 +221,16 @@ impl Ownership {
         self.readers.iter().any(Reader::is_retrying) || self.addresses.values().all(observed)
     }
 
+    /// Whether every address has an owner that this node does not recognize. That may be a peer without a configured
+    /// cloud identity.
+    pub(crate) fn has_unrecognized_owner(&self) -> bool {
+        self.addresses.values().all(|address| {
+            let owner = address.observed.as_ref().and_then(|(owner, _)| owner.as_ref());
+            !address.is_announced()
+                && owner.is_some_and(|owner| matches!(owner.holder, Holder::Outside(_)))
+        })
+    }
+
     /// Whether the first read of a cloud VIP's owner has neither succeeded nor failed yet.
     pub(crate) fn awaits_first_read(&self) -> bool {
         let is_unread = |address: &Address| !address.is_announced() && address.observed.is_none();

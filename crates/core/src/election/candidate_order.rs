@@ -196,7 +196,7 @@ impl Group {
     }
 
     /// The extra time that a starting node allows for the first reads of the VIPs' owner, its own and its peers'.
-    /// `is_pending` tells whether one is known to be unfinished.
+    /// `is_pending` tells whether one may be unfinished. The time is the same on all nodes, which preserves their order.
     ///
     /// The node waits only while every other load balancer could serve, so that no failover is delayed.
     #[fault(SlowReadMovesVip = Duration::ZERO)]
@@ -204,14 +204,8 @@ impl Group {
     fn read_allowance(&self, shared: &Shared, is_pending: bool) -> Duration {
         let mut peers = self.standbys(shared, Some(shared.config.me));
         let can_all_serve = peers.all(|peer| self.ineligibility(shared, peer).is_none());
-        let limit = shared.config.call_timeout;
 
-        match (can_all_serve, is_pending) {
-            (false, _) => Duration::ZERO,
-            (true, true) => limit,
-            // An owner without a configured cloud identity is known only from its own read, which may be slower.
-            (true, false) => shared.call_took.unwrap_or_default().min(limit) * 2,
-        }
+        if can_all_serve && is_pending { shared.config.call_timeout } else { Duration::ZERO }
     }
 
     /// The number of reachable peers that outrank this node, excluding `without`.
@@ -363,9 +357,9 @@ impl Group {
                 }
                 // The VIPs' owner may become known or reachable shortly, because daemons do not start simultaneously.
                 StartupOwner::Unread | StartupOwner::Unreachable => {
-                    skew(None)
-                        + owner_timeout
-                        + self.read_allowance(shared, self.ownership.awaits_first_read())
+                    let is_pending = self.ownership.awaits_first_read()
+                        || self.ownership.has_unrecognized_owner();
+                    skew(None) + owner_timeout + self.read_allowance(shared, is_pending)
                 }
             },
             CandidateDelay::AfterSuccessor { former } if self.is_fit_to_resume(shared, former) => {

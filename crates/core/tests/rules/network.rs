@@ -68,6 +68,8 @@ pub(crate) struct Net {
     pub(crate) write_time: Duration,
     /// The duration of a cloud API read on the nodes on which it is slow.
     pub(crate) read_times: BTreeMap<NodeId, Duration>,
+    /// Whether the nodes' cloud identities are configured, so that a read can name a peer as the owner.
+    pub(crate) has_identities: bool,
     /// Nodes whose cloud calls all have the given outcome.
     pub(crate) failing: BTreeMap<NodeId, CallOutcome>,
     /// Pairs of node and VIP for which the mock cloud denies the node's calls to move the VIP.
@@ -131,6 +133,7 @@ impl Net {
             claims: Vec::new(),
             write_time: CALL,
             read_times: BTreeMap::new(),
+            has_identities: true,
             failing: BTreeMap::new(),
             refused: BTreeSet::new(),
             reads_fail: false,
@@ -449,7 +452,9 @@ impl Net {
                     id: AssociationId("outside".into()),
                     holder: Holder::Outside("eni-9".into()),
                 };
-                let is_outside = self.served_outside == Some(call.group);
+                let is_on_peer = self.holder().is_some_and(|holder| holder != of);
+                let is_outside =
+                    self.served_outside == Some(call.group) || (is_on_peer && !self.has_identities);
                 let held = if is_outside { Some(outside()) } else { self.held.clone() };
                 let seen = addresses.iter().map(|address| Observation {
                     address: *address,
@@ -482,7 +487,12 @@ impl Net {
         call: &CloudCall,
         outcome: CallOutcome,
     ) {
-        let input = Input::CallFinished { call: call.id, outcome, request_id: None, took: CALL };
+        let input = Input::CallFinished {
+            call: call.id,
+            outcome,
+            request_id: None,
+            took: self.read_times.get(&of).copied().unwrap_or(CALL),
+        };
         if self.hosts[of.index()].boot == incarnation {
             self.input(of, input);
         }

@@ -26,10 +26,21 @@ fn restarted(nodes: &[NodeId], read_millis: [u64; 2]) -> Net {
 #[test]
 fn slow_first_read_moves_no_working_vip() {
     for read_millis in [[3_000, 3_000], [3_000, 4_500], [20, 3_000], [3_000, 20]] {
-        let mut net = restarted(&[A, B, W], read_millis);
-        net.run(millis(20_000));
-        assert_eq!((net.masters(), net.moves), (vec![B], vec![]), "{read_millis:?}");
+        for has_identities in [true, false] {
+            let mut net = restarted(&[A, B, W], read_millis);
+            net.has_identities = has_identities;
+            net.run(millis(20_000));
+            assert_eq!((net.masters(), net.moves), (vec![B], vec![]), "{read_millis:?}");
+        }
     }
+}
+
+#[test]
+fn slower_read_does_not_outweigh_priority() {
+    let mut net = restarted(&[A, B, W], [700, 300]);
+    net.held.as_mut().unwrap().holder = Holder::Outside("eni-9".into());
+    net.run(millis(20_000));
+    assert_eq!((net.masters(), net.moves), (vec![A], vec![A]));
 }
 
 #[test]
