@@ -16,6 +16,7 @@ pub(crate) struct Captured {
     pub(crate) warnings: BTreeSet<String>,
 }
 
+/// Judges by the configured addresses alone, because vipward does not read which subnets use a route table.
 pub(crate) fn captured(config: &Config) -> Captured {
     let mut captured = Captured::default();
     let Some(lvs) = &config.lvs else { return captured };

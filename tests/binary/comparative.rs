@@ -64,6 +64,7 @@ fn a_slow_page_is_no_outage_but_a_master_without_any_response_is_replaced() {
         let seconds = Arc::new(AtomicU16::new(0));
         let current = Arc::clone(&seconds);
         serve_on_socket(&plan.path(NAMES[node]).join("site.sock"), move |_| {
+            // The page's response time.
             std::thread::sleep(Duration::from_secs(current.load(Ordering::SeqCst).into()));
             http(200, "", "")
         });

@@ -18,6 +18,7 @@ use crate::site::return_routes;
 const HTTP_PORT: u16 = 80;
 /// A login page or a slow home page is no reason to take a server out of use.
 const HTTP_CHECK: &str = r#"http = "/", status = ["200-499"], timeout = "5s""#;
+/// The timeout in [`HTTP_CHECK`].
 const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
 const TCP_CHECK: &str = "tcp = true";
 const FULL_NAT_PRICE: &str = "with full NAT, the real servers see every client as a director's internal address, which defeats their \
@@ -65,6 +66,7 @@ async fn serves_http(server: &str) -> bool {
     )
 }
 
+/// The TOML tables `[lvs]` and `[[lvs.services]]`, with one service for each address and port.
 pub(super) fn tables(plan: &Plan) -> Vec<String> {
     let mut tables =
         Vec::from_iter(plan.synchronizes_connections().then(|| "[lvs]\nsync = true".to_owned()));
