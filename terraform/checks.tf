@@ -132,10 +132,12 @@ locals {
     ])
   }
 
-  # For each new load balancer: the secondary-ip VIPs that it can own, and the limit of addresses on its interface.
-  moving_ips = { for name, node in var.nodes : name => [for address in local.secondary_ipv4s : address.ip if contains(address.holders, name)] if node.role == "balancer" }
-  ip_limits  = { for name in keys(local.moving_ips) : name => data.aws_ec2_instance_type.node[name].maximum_ipv4_addresses_per_interface }
-  # It needs its primary address, one address for each Elastic IP that is bound to a secondary address, and the VIPs.
+  # For each new node: the secondary-ip VIPs that it can own, and the limit of addresses on its interface.
+  moving_ips = { for name in keys(var.nodes) : name => [for address in local.secondary_ipv4s : address.ip if contains(address.holders, name)] }
+  ip_limits  = merge(local.default_witness_limits, { for name, type in data.aws_ec2_instance_type.node : name => type.maximum_ipv4_addresses_per_interface })
+  # Both default types of a witness support two addresses of each family. A former load balancer may have more.
+  default_witness_limits = { for name, node in var.nodes : name => 2 if node.role == "witness" && node.instance_type == null }
+  # A node needs its primary address, one address for each Elastic IP that is bound to a secondary address, and the VIPs.
   wanted_ips = { for name, ips in local.moving_ips : name => 1 + length(lookup(local.bound, name, [])) + length(ips) }
   # Up to two spare addresses serve later Elastic IPs. One slot stays free, for a later secondary-ip or its preflight.
   reserved_ips = { for name, wanted in local.wanted_ips : name => length(lookup(local.bound, name, [])) + max(0, min(2, local.ip_limits[name] - wanted - 1)) }
@@ -212,14 +214,23 @@ locals {
 
   elsewhere = [for name, node in var.nodes : name if aws_network_interface.node[name].subnet_id != node.subnet_id]
 
+  taken_ips = {
+    for name, held in local.held_elastic_ip : name => [
+      for key, ip in local.recorded[name] :
+      "${ip} cannot be a secondary-ip, because the Elastic IP ${key} is bound to it on ${name}. Choose a free address."
+      if contains(held, key) && contains([for address in local.secondary_ips : address.ip], ip)
+    ]
+  }
+
   # Known only once the interfaces exist, and so apart.
   unbound = [
     for name, keys in local.bound :
     "${name} needs ${length(keys)} secondary private IP addresses, one for each Elastic IP that it can own, but has ${length(local.spare_ips[name])}. Run `aws ec2 assign-private-ip-addresses --network-interface-id ${local.nodes[name].interface_id} --secondary-private-ip-address-count ${length(keys) - length(local.spare_ips[name])}` and apply again."
     if length(keys) > length(local.spare_ips[name])
   ]
-  # The number of addresses on the interface while the node owns all its secondary-ip VIPs. It includes unused spare addresses.
-  peak_ips = { for name, ips in local.moving_ips : name => length(setunion(local.nodes[name].other_ips, [local.nodes[name].private_ip], ips)) if length(ips) > 0 }
+  # The number of addresses on the interface while the node owns all its secondary-ip VIPs. It includes unused spare addresses,
+  # because EC2 refuses to launch an instance on an interface that has more addresses than its type supports.
+  peak_ips = { for name, ips in local.moving_ips : name => length(setunion(local.nodes[name].other_ips, [local.nodes[name].private_ip], ips)) }
   unused_ips = {
     for name in keys(local.peak_ips) : name => sort(setsubtract(
       local.nodes[name].other_ips,
@@ -228,7 +239,7 @@ locals {
   }
   overfull = [
     for name, peak in local.peak_ips :
-    "${name} would have ${peak} private IP addresses as master, but ${local.instance_types[name]} supports only ${local.ip_limits[name]} per network interface. Release its unused addresses with `aws ec2 unassign-private-ip-addresses --network-interface-id ${local.nodes[name].interface_id} --private-ip-addresses ${join(" ", local.unused_ips[name])}` and apply again."
+    "${name} would have up to ${peak} private IP addresses, but ${local.instance_types[name]} supports only ${local.ip_limits[name]} per network interface. Use a larger instance_type, or release its unused addresses with `aws ec2 unassign-private-ip-addresses --network-interface-id ${local.nodes[name].interface_id} --private-ip-addresses ${join(" ", local.unused_ips[name])}` and apply again."
     if peak > local.ip_limits[name] && local.wanted_ips[name] <= local.ip_limits[name]
   ]
 }

@@ -28,7 +28,7 @@ locals {
     cluster       = local.cluster
     port          = var.port
     nodes         = { for name, role in local.roles : name => merge(local.nodes[name], { role = role }) }
-    groups        = [for name in local.group_order : merge(local.groups[name], { name = name, probe = local.probes[name] })]
+    groups        = [for name in local.group_order : merge(local.groups[name], { name = name, probe = local.probes[name], addresses = local.ordered_addresses[name] })]
     allocations   = local.allocations
     private_ips   = local.private_ips
     cloud         = contains(local.tables[*].name, "cloud") ? null : local.cloud
@@ -68,10 +68,13 @@ resource "aws_ssm_parameter" "configuration" {
       error_message = join("\n", local.problems)
     }
     precondition {
-      condition     = length(concat(local.unbound, local.overfull, local.without_own_ipv6)) == 0
-      error_message = join("\n", concat(local.unbound, local.overfull, local.without_own_ipv6))
+      condition     = length(concat(local.unbound, local.overfull, local.overfull_ipv6, local.without_own_ipv6)) == 0
+      error_message = join("\n", concat(local.unbound, local.overfull, local.overfull_ipv6, local.without_own_ipv6))
     }
   }
+
+  # No node may get a binding that is not recorded.
+  depends_on = [aws_ssm_parameter.bindings]
 }
 
 # --- the key ------------------------------------------------------------------------------------

@@ -54,6 +54,15 @@ locals {
     ]),
   )
 
+  # As for IPv4, every address on the interface counts, including those that the module does not use.
+  ipv6_limits = merge(local.default_witness_limits, { for name, type in data.aws_ec2_instance_type.node : name => coalesce(type.maximum_ipv6_addresses_per_interface, 0) })
+  peak_ipv6s  = { for name in keys(var.nodes) : name => length(setunion(local.nodes[name].ipv6s, lookup(local.moving_ipv6s, name, []))) }
+  overfull_ipv6 = [
+    for name, peak in local.peak_ipv6s :
+    "${name} would have up to ${peak} IPv6 addresses, but ${local.instance_types[name]} supports only ${local.ipv6_limits[name]} per network interface. Use a larger instance_type, or release unused addresses with `aws ec2 unassign-ipv6-addresses --network-interface-id ${local.nodes[name].interface_id} --ipv6-addresses ADDRESS` and apply again."
+    if peak > local.ipv6_limits[name]
+  ]
+
   # Known only once the interfaces exist. Terraform gives an interface its own address only when it creates it.
   without_own_ipv6 = [
     for name in local.ipv6_holders :

@@ -30,10 +30,10 @@ resource "aws_security_group" "nodes" {
   vpc_id      = data.aws_vpc.this.id
   tags        = merge(local.tags, { Name = "${var.name} nodes" })
 
-  # Where the module `depends_on` a VPC that has any change, its id is not known while planning.
+  # Replacing the group would interrupt all heartbeats. If the module `depends_on` a VPC with any change, its ID is unknown in the plan.
   lifecycle {
     create_before_destroy = true
-    ignore_changes        = [vpc_id]
+    ignore_changes        = [description, name, name_prefix, vpc_id]
   }
 }
 
@@ -126,7 +126,7 @@ resource "aws_security_group" "endpoints" {
 
   lifecycle {
     create_before_destroy = true
-    ignore_changes        = [vpc_id]
+    ignore_changes        = [description, name, name_prefix, vpc_id]
   }
 }
 

@@ -291,7 +291,7 @@ variable "volume_size" {
 }
 
 variable "security_group_ids" {
-  description = "Additional security groups for new load balancers, to allow client traffic."
+  description = "Additional security groups for new load balancers, to allow client traffic. Replacing a group blocks the clients of all load balancers, so give yours the `lifecycle` block from `examples/minimal`."
   type        = list(string)
   default     = []
 }

@@ -25,6 +25,10 @@ variables {
 }
 
 override_data {
+  target = data.aws_ssm_parameters_by_path.bindings
+  values = { names = [], values = [] }
+}
+override_data {
   target = data.aws_caller_identity.current
   values = { account_id = "111122223333" }
 }
@@ -211,4 +215,20 @@ run "one_ipv6_address_in_two_spellings" {
     }
   }
   expect_failures = [var.groups]
+}
+
+run "a_type_must_support_the_existing_ipv6_addresses" {
+  command = plan
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 } } }
+  }
+  override_data {
+    target = data.aws_ec2_instance_type.node
+    values = { maximum_ipv4_addresses_per_interface = 2, maximum_ipv6_addresses_per_interface = 0, supported_architectures = ["x86_64"] }
+  }
+  expect_failures = [aws_ssm_parameter.configuration]
+  assert {
+    condition     = length(local.problems) == 0 && startswith(local.overfull_ipv6[0], "lb-a would have up to 1 IPv6")
+    error_message = "Unexpected problems: ${join("\n", concat(local.problems, local.overfull_ipv6))}"
+  }
 }

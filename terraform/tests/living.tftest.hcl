@@ -27,6 +27,10 @@ variables {
 }
 
 override_data {
+  target = data.aws_ssm_parameters_by_path.bindings
+  values = { names = [], values = [] }
+}
+override_data {
   target = data.aws_caller_identity.current
   values = { account_id = "111122223333" }
 }
@@ -79,7 +83,7 @@ override_resource {
 }
 override_resource {
   target = aws_network_interface.node["witness"]
-  values = { private_ip = "10.0.3.10", private_ips = ["10.0.3.10", "10.0.3.20", "10.0.3.21", "10.0.3.22"] }
+  values = { private_ip = "10.0.3.10", private_ips = ["10.0.3.10"] }
 }
 override_resource {
   target = aws_eip.moving
@@ -111,6 +115,12 @@ override_resource {
 }
 override_resource {
   target = aws_security_group.nodes
+}
+override_resource {
+  target = aws_ssm_parameter.bindings
+}
+override_resource {
+  target = aws_route.overlay
 }
 override_resource {
   target = aws_ssm_parameter.configuration
@@ -255,5 +265,129 @@ run "a_third_address" {
   assert {
     condition     = local.private_ips["web/mail"] == { lb-a = "10.0.1.20", lb-b = "10.0.2.20" } && local.private_ips["web/api"] == { lb-a = "10.0.1.21", lb-b = "10.0.2.21" }
     error_message = "The third address takes the place of another: ${jsonencode(local.private_ips)}"
+  }
+}
+
+run "a_private_address_that_sorts_first_rebinds_nothing" {
+  command = plan
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { api = { kind = "elastic-ip" }, mail = { kind = "elastic-ip" }, public = { kind = "elastic-ip" } } } }
+  }
+  override_data {
+    target = data.aws_ssm_parameters_by_path.bindings
+    values = { names = ["/vipward/web/bindings/lb-a"], values = ["{\"web/public\": \"primary\", \"web/mail\": \"10.0.1.22\"}"] }
+  }
+  assert {
+    condition     = jsondecode(aws_ssm_parameter.bindings["lb-a"].insecure_value) == { "web/public" = "primary", "web/mail" = "10.0.1.22", "web/api" = "10.0.1.20" }
+    error_message = "The bindings are ${aws_ssm_parameter.bindings["lb-a"].insecure_value}."
+  }
+}
+
+run "removing_the_first_elastic_ip_rebinds_nothing" {
+  command = plan
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { mail = { kind = "elastic-ip" } } } }
+  }
+  override_data {
+    target = data.aws_ssm_parameters_by_path.bindings
+    values = { names = ["/vipward/web/bindings/lb-a"], values = ["{\"web/public\": \"primary\", \"web/mail\": \"10.0.1.22\"}"] }
+  }
+  assert {
+    condition     = jsondecode(aws_ssm_parameter.bindings["lb-a"].insecure_value) == { "web/mail" = "10.0.1.22" }
+    error_message = "The bindings are ${aws_ssm_parameter.bindings["lb-a"].insecure_value}."
+  }
+}
+
+run "only_an_elastic_ip_that_lost_its_private_address_is_rebound" {
+  command = plan
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { mail = { kind = "elastic-ip" }, public = { kind = "elastic-ip" } } } }
+  }
+  override_data {
+    target = data.aws_ssm_parameters_by_path.bindings
+    values = { names = ["/vipward/web/bindings/lb-a"], values = ["{\"web/public\": \"10.0.1.99\", \"web/mail\": \"10.0.1.20\"}"] }
+  }
+  assert {
+    condition     = jsondecode(aws_ssm_parameter.bindings["lb-a"].insecure_value) == { "web/public" = "10.0.1.21", "web/mail" = "10.0.1.20" }
+    error_message = "The bindings are ${aws_ssm_parameter.bindings["lb-a"].insecure_value}."
+  }
+}
+
+run "an_older_elastic_ip_does_not_take_the_primary_address" {
+  command = plan
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { mail = { kind = "elastic-ip" }, public = { kind = "elastic-ip" } } } }
+  }
+  override_data {
+    target = data.aws_ssm_parameters_by_path.bindings
+    values = { names = ["/vipward/web/bindings/lb-a"], values = ["{\"web/mail\": \"primary\"}"] }
+  }
+  assert {
+    condition     = jsondecode(aws_ssm_parameter.bindings["lb-a"].insecure_value) == { "web/public" = "10.0.1.20", "web/mail" = "primary" }
+    error_message = "The bindings are ${aws_ssm_parameter.bindings["lb-a"].insecure_value}."
+  }
+}
+
+run "a_secondary_ip_cannot_take_a_bound_address" {
+  command = plan
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { mail = { kind = "elastic-ip" }, public = { kind = "elastic-ip" }, inside = { kind = "secondary-ip", ip = "10.0.1.22" } } } }
+  }
+  override_data {
+    target = data.aws_ssm_parameters_by_path.bindings
+    values = { names = ["/vipward/web/bindings/lb-a"], values = ["{\"web/public\": \"primary\", \"web/mail\": \"10.0.1.22\"}"] }
+  }
+  expect_failures = [aws_ssm_parameter.bindings]
+}
+
+run "a_smaller_type_must_support_the_existing_addresses" {
+  command = plan
+  variables {
+    instance_type = "t3.micro"
+  }
+  override_data {
+    target = data.aws_ec2_instance_type.node
+    values = { maximum_ipv4_addresses_per_interface = 2, supported_architectures = ["x86_64"] }
+  }
+  expect_failures = [aws_ssm_parameter.configuration]
+}
+
+run "a_load_balancer_that_becomes_a_witness_must_release_addresses" {
+  command = plan
+  variables {
+    nodes = {
+      lb-a    = { subnet_id = "subnet-a" }
+      lb-b    = { subnet_id = "subnet-b", role = "witness" }
+      witness = { subnet_id = "subnet-c" }
+    }
+    groups = { web = { priority = { lb-a = 200, witness = 100 }, addresses = { public = { kind = "elastic-ip" } } } }
+  }
+  assert {
+    condition     = strcontains(one(local.overfull), "--private-ip-addresses 10.0.2.20 10.0.2.21 10.0.2.22`")
+    error_message = "The plan does not name the addresses to release."
+  }
+  expect_failures = [aws_ssm_parameter.configuration]
+}
+
+run "a_route" {
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { inside = { kind = "route", destination = "192.168.255.1/32", route_tables = { web = "rtb-0bbb" } } } } }
+  }
+}
+
+run "pause_before_the_second_route_table" {
+  module {
+    source = "./tests/pause"
+  }
+}
+
+run "a_new_route_table_comes_last" {
+  command = plan
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { inside = { kind = "route", destination = "192.168.255.1/32", route_tables = { api = "rtb-0aaa", web = "rtb-0bbb" } } } } }
+  }
+  assert {
+    condition     = can(regex("rtb-0bbb.*rtb-0aaa", output.configuration))
+    error_message = "The first route table has changed: ${output.configuration}"
   }
 }

@@ -25,6 +25,10 @@ variables {
 }
 
 override_data {
+  target = data.aws_ssm_parameters_by_path.bindings
+  values = { names = [], values = [] }
+}
+override_data {
   target = data.aws_caller_identity.current
   values = { account_id = "111122223333" }
 }
@@ -400,6 +404,10 @@ run "a_secondary_address_on_an_interface_full_of_spare_addresses" {
     target          = aws_network_interface.node
     override_during = plan
     values          = { id = "eni-0aaa", private_ip = "10.0.1.10", private_ips = ["10.0.1.10", "10.0.1.20", "10.0.1.21", "10.0.1.22"] }
+  }
+  assert {
+    condition     = startswith(local.overfull[0], "lb-a would have up to 5 private IP addresses")
+    error_message = "Unexpected problems: ${join("\n", local.overfull)}"
   }
   expect_failures = [aws_ssm_parameter.configuration]
 }

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Upgrades the module from earlier commits with a saved plan, on LocalStack. No instance may be stopped, changed or replaced.
+"""Upgrades the module from earlier commits with a saved plan, on LocalStack. No instance may be stopped, changed or replaced, and
+no Elastic IP may get a different private address, either in the upgrade or in later edits.
 
     tests/terraform/upgrade.py [COMMIT...]
     tests/terraform/upgrade.py --prepare
@@ -14,9 +15,11 @@ import hashlib
 import json
 import re
 import runpy
+import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -24,12 +27,12 @@ from typing import Any
 apply = SimpleNamespace(**runpy.run_path(str(Path(__file__).with_name("apply")), run_name="apply"))
 judged, must = apply.judged, apply.must
 
-COMMITS = ["797e796", "41a9ede", "dbf1fc0", "970e6c9e"]
+COMMITS = ["f5ffcf2", "797e796", "41a9ede", "dbf1fc0", "970e6c9e"]
 
 
 def nodes(commit: str) -> dict[str, dict[str, str]]:
     """lb-a's user data is plain text. lb-b's is compressed, and almost as large as EC2 allows."""
-    lines = 255 if commit in COMMITS[2:] else 266
+    lines = 255 if commit in COMMITS[-2:] else 266
     setup = "\n".join(f"echo {hashlib.sha256(str(number).encode()).hexdigest()}" for number in range(lines))
     return {
         "lb-a": {"subnet_id": "${var.subnet_ids[0]}"},
@@ -52,7 +55,7 @@ def instances(world: Any) -> dict[str, tuple[str, str, bytes]]:
 
 
 def upgrade(commit: str, terraform: Any) -> None:
-    """The root module stays the commit's own example `minimal`."""
+    """The root module is the commit's own example `minimal`."""
     module, world = terraform.module, apply.World(apply.Ec2(apply.ENDPOINT, apply.REGION))
     apply.remove_module(module)
     subprocess.run(
@@ -64,6 +67,7 @@ def upgrade(commit: str, terraform: Any) -> None:
     (root / "localstack_override.tf").write_text(apply.OVERRIDE)
     (root / "nodes_override.tf.json").write_text(json.dumps({"module": {"vipward": {"nodes": nodes(commit)}}}))
     (root / "terraform.tfvars.json").write_text(json.dumps(world.variables("minimal")))
+    set_elastic_ips(root, "mail", "public")
     must(terraform, "init", "-input=false")
     must(terraform, "apply", "-input=false", "-auto-approve")
     before, position = instances(world), apply.LOG.stat().st_size
@@ -74,6 +78,7 @@ def upgrade(commit: str, terraform: Any) -> None:
         "" if covered else f"{plain[:2]!r}; {len(compressed)} bytes of {compressed[:2]!r}",
     )
 
+    bound = bindings()
     apply.install_current_module(module)
     judged(
         "the upgrade's plan changes no instance, and replaces nothing",
@@ -82,6 +87,12 @@ def upgrade(commit: str, terraform: Any) -> None:
     must(terraform, "apply", "saved")
     plan = must(terraform, "plan", "-input=false")
     judged("the next plan is empty", "" if "No changes." in plan else plan)
+    judged("the upgrade rebinds no Elastic IP", "" if bindings() == bound else f"{bound} became {bindings()}")
+
+    if commit == COMMITS[0]:
+        edit_elastic_ips(terraform, world)
+        edit_security_group(terraform)
+
     retag(root, "direct")
     must(terraform, "apply", "-input=false", "-auto-approve")
     retag(root, "without-refresh")
@@ -124,6 +135,55 @@ def upgrade(commit: str, terraform: Any) -> None:
         "a saved plan keeps a new instance with the largest user data",
         "" if instances(world) == replaced else "an instance has changed",
     )
+
+
+def set_elastic_ips(root: Path, *names: str) -> None:
+    group = {"priority": {"lb-a": 200, "lb-b": 100}, "addresses": {name: {"kind": "elastic-ip"} for name in names}}
+    (root / "groups_override.tf.json").write_text(json.dumps({"module": {"vipward": {"groups": {"web": group}}}}))
+
+
+def configuration() -> Any:
+    """The vipward.toml that a node would fetch."""
+    return tomllib.loads(apply.parameter("web-prod")[0]["configuration"])
+
+
+def bindings() -> dict[str, str]:
+    """The allocation that is bound to each private address."""
+    addresses = configuration()["groups"][0]["addresses"]
+    return {ip: address["allocation_id"] for address in addresses for ip in address["private_ip"].values()}
+
+
+def edit_elastic_ips(terraform: Any, world: Any) -> None:
+    """Each load balancer first gets a private address that sorts before its others."""
+    for node in configuration()["nodes"][:2]:
+        primary = node["links"][0].partition(":")[0]
+        subnet = {f"{primary.rpartition('.')[0]}.{host}" for host in range(4, 255)}
+        first = {"PrivateIpAddress.1": min(subnet - {primary, *bindings()})}
+        world.ec2.call("AssignPrivateIpAddresses", NetworkInterfaceId=node["network_interface_id"], **first)
+
+    for edit, names in (
+        ("adding an Elastic IP", ["mail", "public", "shop"]),
+        ("removing the first Elastic IP", ["public", "shop"]),
+        ("reusing its private addresses", ["api", "public", "shop"]),
+    ):
+        before = bindings()
+        set_elastic_ips(terraform.module, *names)
+        must(terraform, "apply", "-input=false", "-auto-approve")
+
+        after = bindings()
+        fewer, more = sorted([before, after], key=len)
+        is_stable = len(after) == 2 * len(names) and fewer.items() < more.items()
+        judged(f"{edit} rebinds no other", "" if is_stable else f"{before} became {after}")
+
+
+def edit_security_group(terraform: Any) -> None:
+    """Changes to the current example, with a different name and description for the clients' group."""
+    shutil.copy(apply.REPOSITORY / "terraform/examples/minimal/main.tf", terraform.module)
+    edit = {"resource": {"aws_security_group": {"clients": {"name_prefix": "shop-", "description": "HTTP and HTTPS"}}}}
+    (terraform.module / "clients_override.tf.json").write_text(json.dumps(edit))
+
+    plan = must(terraform, "plan", "-input=false")
+    judged("editing the clients' security group replaces nothing", apply.disruptions(plan))
 
 
 def retag(root: Path, value: str) -> None:

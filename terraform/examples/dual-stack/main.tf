@@ -138,6 +138,12 @@ resource "aws_security_group" "clients" {
   name_prefix = "web-dual-clients-"
   description = "HTTP from everywhere"
   vpc_id      = data.aws_subnet.first.vpc_id
+
+  # EC2 cannot change these attributes, and replacing the group would block traffic to all its instances.
+  lifecycle {
+    create_before_destroy = true
+    ignore_changes        = [description, name, name_prefix, vpc_id]
+  }
 }
 
 resource "aws_vpc_security_group_ingress_rule" "http" {
@@ -151,6 +157,10 @@ resource "aws_vpc_security_group_ingress_rule" "http" {
   to_port           = 80
   cidr_ipv4         = each.key == "ipv4" ? "0.0.0.0/0" : null
   cidr_ipv6         = each.key == "ipv6" ? "::/0" : null
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }
 
 output "address" {

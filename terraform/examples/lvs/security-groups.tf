@@ -10,12 +10,24 @@ resource "aws_security_group" "directors" {
   name_prefix = "web-lvs-directors-"
   description = "LVS directors"
   vpc_id      = data.aws_subnet.first.vpc_id
+
+  # EC2 cannot change these attributes, and replacing the group would block traffic to all its instances.
+  lifecycle {
+    create_before_destroy = true
+    ignore_changes        = [description, name, name_prefix, vpc_id]
+  }
 }
 
 resource "aws_security_group" "servers" {
   name_prefix = "web-lvs-servers-"
   description = "Real servers"
   vpc_id      = data.aws_subnet.first.vpc_id
+
+  # EC2 cannot change these attributes, and replacing the group would block traffic to all its instances.
+  lifecycle {
+    create_before_destroy = true
+    ignore_changes        = [description, name, name_prefix, vpc_id]
+  }
 }
 
 # If you restrict this rule, also allow the nodes' own public addresses, from which they probe the VIP.
@@ -27,6 +39,10 @@ resource "aws_vpc_security_group_ingress_rule" "clients" {
   from_port         = 80
   to_port           = 80
   cidr_ipv4         = "0.0.0.0/0"
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }
 
 # With full NAT, forwarded connections come from a director's primary address, as the health checks do.
@@ -38,6 +54,10 @@ resource "aws_vpc_security_group_ingress_rule" "forwarded" {
   ip_protocol                  = "tcp"
   from_port                    = 80
   to_port                      = 80
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }
 
 # Without this rule, large responses stall if the path to a client has a smaller MTU.
@@ -50,6 +70,10 @@ resource "aws_vpc_security_group_ingress_rule" "path_mtu" {
   from_port         = 3 # type
   to_port           = 4 # code
   cidr_ipv4         = "0.0.0.0/0"
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }
 
 resource "aws_vpc_security_group_egress_rule" "servers" {
@@ -57,4 +81,8 @@ resource "aws_vpc_security_group_egress_rule" "servers" {
   description       = "Package downloads and other outbound traffic"
   ip_protocol       = "-1"
   cidr_ipv4         = "0.0.0.0/0"
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }

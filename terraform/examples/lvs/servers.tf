@@ -1,7 +1,7 @@
 # The real servers. With full NAT, they need no route or setting for LVS.
 
 variable "servers" {
-  description = "The real servers by name, each with the index of its subnet in `subnet_ids`: 0 or 1."
+  description = "The real servers by name, each with the index of its subnet in `subnet_ids`: 0 or 1. Changing a subnet later does not move the server."
   type        = map(number)
   default     = { web-a1 = 0, web-a2 = 0, web-b1 = 1, web-b2 = 1 }
 
@@ -56,7 +56,7 @@ resource "aws_instance" "server" {
 
   # A change of these would replace or restart all servers together. A stopped instance has no public address.
   lifecycle {
-    ignore_changes = [ami, associate_public_ip_address, instance_type, key_name, user_data]
+    ignore_changes = [ami, associate_public_ip_address, instance_type, key_name, subnet_id, user_data]
   }
 
   depends_on = [aws_vpc_security_group_egress_rule.servers]

@@ -130,6 +130,12 @@ resource "aws_security_group" "clients" {
   name_prefix = "web-prod-clients-"
   description = "HTTP from everywhere"
   vpc_id      = data.aws_subnet.first.vpc_id
+
+  # EC2 cannot change these attributes, and replacing the group would block traffic to all its instances.
+  lifecycle {
+    create_before_destroy = true
+    ignore_changes        = [description, name, name_prefix, vpc_id]
+  }
 }
 
 resource "aws_vpc_security_group_ingress_rule" "http" {
@@ -140,6 +146,10 @@ resource "aws_vpc_security_group_ingress_rule" "http" {
   from_port         = 80
   to_port           = 80
   cidr_ipv4         = "0.0.0.0/0"
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }
 
 output "address" {

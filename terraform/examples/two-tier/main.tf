@@ -198,6 +198,12 @@ resource "aws_security_group" "traffic" {
   name_prefix = "cdn-traffic-"
   description = "HTTP from everywhere, and what the web tier sends by way of the directors"
   vpc_id      = data.aws_subnet.first.vpc_id
+
+  # EC2 cannot change these attributes, and replacing the group would block traffic to all its instances.
+  lifecycle {
+    create_before_destroy = true
+    ignore_changes        = [description, name, name_prefix, vpc_id]
+  }
 }
 
 resource "aws_vpc_security_group_ingress_rule" "http" {
@@ -208,6 +214,10 @@ resource "aws_vpc_security_group_ingress_rule" "http" {
   from_port         = 80
   to_port           = 80
   cidr_ipv4         = "0.0.0.0/0"
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }
 
 # A director that takes over did not see these connections begin.
@@ -218,6 +228,10 @@ resource "aws_vpc_security_group_ingress_rule" "answers" {
   from_port         = 0
   to_port           = 65535
   cidr_ipv4         = "${local.web}/32"
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }
 
 resource "aws_vpc_security_group_ingress_rule" "web_tier" {
@@ -225,6 +239,10 @@ resource "aws_vpc_security_group_ingress_rule" "web_tier" {
   referenced_security_group_id = aws_security_group.traffic.id
   description                  = "What the web tier sends to the internet"
   ip_protocol                  = "-1"
+
+  lifecycle {
+    create_before_destroy = true
+  }
 }
 
 output "address" {

@@ -20,6 +20,10 @@ variables {
 }
 
 override_data {
+  target = module.vipward.data.aws_ssm_parameters_by_path.bindings
+  values = { names = [], values = [] }
+}
+override_data {
   target = module.vipward.data.aws_caller_identity.current
   values = { account_id = "111122223333" }
 }
@@ -79,7 +83,7 @@ override_data {
 override_resource {
   target          = module.vipward.aws_network_interface.node["witness"]
   override_during = plan
-  values          = { id = "eni-0ccc", private_ip = "10.0.3.10", private_ips = ["10.0.3.10", "10.0.3.20", "10.0.3.21"] }
+  values          = { id = "eni-0ccc", private_ip = "10.0.3.10", private_ips = ["10.0.3.10"] }
 }
 override_resource {
   target          = module.vipward.aws_eip.moving["web/public"]

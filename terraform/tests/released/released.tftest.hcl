@@ -24,6 +24,10 @@ variables {
 }
 
 override_data {
+  target = data.aws_ssm_parameters_by_path.bindings
+  values = { names = [], values = [] }
+}
+override_data {
   target = data.aws_caller_identity.current
   values = { account_id = "111122223333" }
 }
