@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Any, Literal
 
 Status = Literal["passed", "failed", "not run"]
+# The observation whose rows are collected from all steps into one table.
+OUTAGES = "Client outage"
 IDENTIFYING = (
     # A caller's ARN contains a user name or an email address.
     (re.compile(r"arn:[\w-]+:(?:iam|sts)::[^\s\"'`]+"), "ARN"),
@@ -99,6 +101,12 @@ def markdown(report: dict[str, Any], summary: str) -> str:
             for step in report["steps"]
         ]
     )
+
+    outages = [{"Step": step["step"], **row} for step in report["steps"] for row in step["observed"].get(OUTAGES, [])]
+    if outages:
+        caption = "Each gap includes the interval between two requests. Published figures are from a simulated cloud."
+        lines += [f"## {OUTAGES}", "", caption, "", *table(outages)]
+
     for step in report["steps"]:
         if step["observed"] or step["status"] == "failed":
             lines += [f"## {step['step']}: {step['status']} ({step['seconds']} s)", "", *block(step["reason"])]
@@ -115,7 +123,8 @@ def markdown(report: dict[str, Any], summary: str) -> str:
                 ]
             )
             for name, rows in tables.items():
-                lines += [f"{name}:", "", *table(rows)]
+                if name != OUTAGES:
+                    lines += [f"{name}:", "", *table(rows)]
     return "\n".join(lines)
 
 

@@ -9,11 +9,16 @@ from typing import Any
 from .outcome import require
 from .ssh import Machine
 
+INTERVAL_SECONDS = 0.05
+# Longer than the bridge needs for any event, and shorter than a move of the VIP.
+MAX_GAP_MS = 1000
+
 
 class Traffic:
     """The requests of one measurement: when each was sent, and the node that answered or the kind of failure."""
 
-    def __init__(self) -> None:
+    def __init__(self, ip: str) -> None:
+        self.ip = ip
         self.samples: list[tuple[float, str]] = []
         self.breaks: list[float] = []
 
@@ -32,6 +37,16 @@ class Traffic:
         ]
         return round(1000 * max(later - earlier for earlier, later in pairwise(times)))
 
+    def require_none_refused(self) -> None:
+        refused = self.failures().get("refused")
+        require(not refused, f"{refused} connections to {self.ip} were refused")
+
+    def require_bridged(self) -> None:
+        """A broken bridge can also drop connections instead of refusing them, which only the gap shows."""
+        self.require_none_refused()
+        gap = self.longest_gap_ms()
+        require(gap < MAX_GAP_MS, f"new connections to {self.ip} paused for {gap} ms")
+
     def summary(self) -> dict[str, Any]:
         return {
             "requests": len(self.samples),
@@ -42,10 +57,10 @@ class Traffic:
 
 
 @contextlib.contextmanager
-def measure(probe: Machine, ip: str) -> Iterator[Traffic]:
+def measure(probe: Machine, ip: str, interval: float = INTERVAL_SECONDS) -> Iterator[Traffic]:
     """Sends requests during the block. The result is available afterwards."""
-    traffic = Traffic()
-    with probe.python("client.py", "requests", ip) as output:
+    traffic = Traffic(ip)
+    with probe.python("client.py", "requests", ip, str(interval)) as output:
         yield traffic
     result = output.result()
     traffic.samples, traffic.breaks = [(sent, answer) for sent, answer in result["samples"]], result["breaks"]

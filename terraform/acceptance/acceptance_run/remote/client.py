@@ -1,9 +1,9 @@
 """Runs on the probe instance as a client of a VIP. Prints a line when it has started, and its result as JSON.
 
-requests IP     opens a connection every 50 ms and holds a long one, until standard input closes
-download IP     downloads /big at about 1 MiB per second
-get IP PATH     requests one page
-banner IP PORT  reads one line
+requests IP SECONDS  opens a connection at this interval and holds a long one, until standard input closes
+download IP          downloads /big at about 1 MiB per second
+get IP PATH          requests one page
+banner IP PORT       reads one line
 """
 
 import hashlib
@@ -15,7 +15,6 @@ import sys
 import threading
 import time
 
-INTERVAL = 0.05
 TIMEOUT = 1.0
 CHUNK = 65536
 
@@ -58,7 +57,7 @@ def hold(ip: str, breaks: list[float]) -> None:
             time.sleep(0.25)
 
 
-def requests(ip: str) -> object:
+def requests(ip: str, interval: str) -> object:
     samples: list[tuple[float, str]] = []
     breaks: list[float] = []
 
@@ -70,7 +69,7 @@ def requests(ip: str) -> object:
     sample()
     print("started")
     threads: list[threading.Thread] = []
-    while not select.select([sys.stdin], [], [], INTERVAL)[0]:
+    while not select.select([sys.stdin], [], [], float(interval))[0]:
         threads = [thread for thread in threads if thread.is_alive()] + [threading.Thread(target=sample)]
         threads[-1].start()
     for thread in threads:

@@ -22,7 +22,8 @@ BOOT = "Terraform applies; clients are served within 5 minutes; no alarm"
 PLAN = "The plan is still empty"
 PERMISSIONS = "The standby's preflight reports each removed EC2 permission, and recovers"
 REJOINS = "one move; the node rejoins and can take over again"
-DOWNLOAD = "A download survives a switchover, with no gap of 1 s"
+BRIDGED = "no refused connection and no gap of 1 s"
+DOWNLOAD = f"A download survives a switchover, with {BRIDGED}"
 EXAMPLE = "The example answers a client; its checks, bridge and probe work"
 
 STEPS = (
@@ -30,9 +31,11 @@ STEPS = (
     Step("host", "zones", boot.host, "The daemons have real-time priority, and the load balancers have nft", 0),
     Step("login", "zones", boot.login, "Session Manager accepts a session on every node", 1),
     Step("first-plan", "zones", boot.plan, "The plan is empty after the apply", 1),
-    Step("switchovers", "zones", switchovers.run, "Every switchover reaches clients; each stage is timed", 4),
+    Step("switchovers", "zones", switchovers.run, "No switchover refuses a connection; each stage is timed", 4),
     Step("kill-daemon", "zones", failures.kill_daemon, f"The crash drill passes; {REJOINS}"),
-    Step("kill-nginx", "zones", failures.kill_nginx, f"nginx is killed: {REJOINS}"),
+    Step("kill-nginx", "zones", failures.kill_nginx, f"nginx is killed: {BRIDGED}; {REJOINS}"),
+    Step("kill-both", "zones", failures.kill_both, f"nginx and the daemon are killed: {BRIDGED}; {REJOINS}"),
+    Step("hang-nginx", "zones", failures.hang_nginx, f"nginx hangs: {BRIDGED}; {REJOINS}"),
     Step("power-off", "zones", failures.power_off, f"The master loses power: {REJOINS}", 4),
     Step("stop", "zones", failures.stop, f"The master is stopped: no refused connection; {REJOINS}", 4),
     Step("reboot", "zones", failures.reboot, f"The master reboots: no refused connection; {REJOINS}", 3),
@@ -42,7 +45,7 @@ STEPS = (
         "seamless-bridge",
         "zones",
         seamless.bridge_elastic_ip,
-        "The standby serves new connections while nginx restarts, with no gap of 1 s",
+        f"The standby serves new connections while nginx restarts, with {BRIDGED}",
         1,
     ),
     Step("seamless-open", "zones", seamless.open_group, f"{DOWNLOAD}, if the port is open to all", 1),
@@ -58,7 +61,7 @@ STEPS = (
         "subnet-failover",
         "subnet",
         failures.kill_nginx,
-        f"An Elastic IP, a secondary address and a route fail over: {REJOINS}",
+        f"An Elastic IP, a secondary address and a route fail over: {BRIDGED}; {REJOINS}",
     ),
     Step(
         "subnet-seamless",

@@ -6,11 +6,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 
+from .. import published
 from ..cluster import Cluster
 from ..context import Context
 from ..outcome import require, wait_for
-from ..traffic import Traffic, measure
+from ..traffic import INTERVAL_SECONDS, Traffic, measure
 from . import power
+from .seamless import wait_armed
 
 # Injects a fault on a node when entered, and removes it when left.
 Fault = Callable[[Cluster, str], AbstractContextManager[None]]
@@ -18,17 +20,22 @@ Fault = Callable[[Cluster, str], AbstractContextManager[None]]
 QUIET_SECONDS = 10
 
 
-def fail_over(context: Context, fault: Fault) -> Traffic:
+def fail_over(context: Context, fault: Fault, benchmark: published.Event | None = None) -> Traffic:
     """Requires exactly one move, also after the old master has recovered, and then moves the VIP back."""
     cluster = context.cluster
     old, new = cluster.wait_healthy()
     position = cluster.last_event("witness")
-    with measure(context.ssh.probe, cluster.ipv6 or cluster.vip) as traffic:
+
+    interval = published.INTERVAL_SECONDS if benchmark else INTERVAL_SECONDS
+    with measure(context.ssh.probe, cluster.ipv6 or cluster.vip, interval) as traffic:
         with fault(cluster, old):
             cluster.wait_served_by(new)
         # With the bridge, the client's long connection survives a daemon crash, and drains until the measurement ends.
         master, _ = cluster.wait_healthy(may_drain=True)
     context.observed |= traffic.summary()
+    if benchmark:
+        published.compare(context, benchmark, traffic)
+
     move = cluster[new].json("vipward explain --last --json")
     context.observed |= {
         f"explain --last: {key}": move[key]
@@ -59,16 +66,41 @@ def kill_daemon(context: Context) -> None:
     fail_over(context, drill)
 
 
-def kill_nginx(context: Context) -> None:
+def bridged_failure(context: Context, benchmark: published.Event, *, cause: str, repair: str) -> None:
+    """Runs a command on the master that leaves its host up, so the bridge must serve clients until the VIP has moved."""
+
     @contextlib.contextmanager
-    def killed(cluster: Cluster, name: str) -> Iterator[None]:
-        cluster[name].run("systemctl kill --signal=KILL nginx")
+    def fault(cluster: Cluster, name: str) -> Iterator[None]:
         try:
+            cluster[name].run(cause)
             yield
         finally:
-            cluster[name].run("systemctl restart nginx")
+            cluster[name].run(repair)
 
-    fail_over(context, killed)
+    wait_armed(context.cluster)
+    fail_over(context, fault, benchmark).require_bridged()
+
+
+def kill_nginx(context: Context) -> None:
+    bridged_failure(
+        context, published.EXIT, cause="systemctl kill --signal=KILL nginx", repair="systemctl restart nginx"
+    )
+
+
+def kill_both(context: Context) -> None:
+    """Stopping the unit keeps systemd from restarting the daemon, so the kernel must bridge without it."""
+    bridged_failure(
+        context,
+        published.CRASH,
+        cause="systemctl kill --signal=KILL vipward nginx && systemctl stop vipward",
+        repair="systemctl restart nginx && systemctl start vipward",
+    )
+
+
+def hang_nginx(context: Context) -> None:
+    bridged_failure(
+        context, published.HANG, cause="systemctl kill --signal=STOP nginx", repair="systemctl kill --signal=CONT nginx"
+    )
 
 
 @contextlib.contextmanager
@@ -82,11 +114,11 @@ def stopped(cluster: Cluster, name: str, orderly: bool = False) -> Iterator[None
 
 def power_off(context: Context) -> None:
     power.require_power_off(context.cluster)
-    fail_over(context, stopped)
+    fail_over(context, stopped, published.HOST_FAILURE)
 
 
 def stop(context: Context) -> None:
-    require_none_refused(fail_over(context, lambda cluster, name: stopped(cluster, name, orderly=True)))
+    fail_over(context, lambda cluster, name: stopped(cluster, name, orderly=True)).require_none_refused()
 
 
 def reboot(context: Context) -> None:
@@ -95,11 +127,7 @@ def reboot(context: Context) -> None:
         power.reboot(cluster, name)
         yield
 
-    require_none_refused(fail_over(context, rebooted))
-
-
-def require_none_refused(traffic: Traffic) -> None:
-    require("refused" not in traffic.failures(), f"{traffic.failures().get('refused')} connections were refused")
+    fail_over(context, rebooted).require_none_refused()
 
 
 def partition(context: Context) -> None:

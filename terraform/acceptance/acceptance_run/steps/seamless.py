@@ -2,14 +2,14 @@
 
 import time
 
+from .. import published
 from ..cluster import BALANCERS, Cluster
 from ..context import Context
 from ..outcome import require, wait_for
-from ..traffic import measure
+from ..traffic import MAX_GAP_MS, measure
 
 # The client reads 1 MiB per second.
 MEBIBYTES = 25
-MAX_GAP_MS = 1000
 # Long enough for the client to send several requests, and shorter than the health check takes to fail.
 RESTART_SECONDS = 0.3
 
@@ -29,11 +29,13 @@ def bridge(context: Context, vip: str) -> None:
     """Both directions of a bridged connection pass the master's interface, so security groups and the source check must accept it."""
     cluster = context.cluster
     master, standby = wait_armed(cluster)
-    with measure(context.ssh.probe, vip) as traffic:
+    with measure(context.ssh.probe, vip, published.INTERVAL_SECONDS) as traffic:
         cluster[master].run(f"systemctl stop nginx; sleep {RESTART_SECONDS}; systemctl start nginx")
     context.observed[f"restart, {vip}"] = traffic.summary()
+    published.compare(context, published.RESTART, traffic)
+
     require(traffic.answered_by(standby), f"{standby} answered no request to {vip} while nginx was down on {master}")
-    require(traffic.longest_gap_ms() < MAX_GAP_MS, f"new connections to {vip} paused for {traffic.longest_gap_ms()} ms")
+    traffic.require_bridged()
 
 
 def bridge_elastic_ip(context: Context) -> None:
@@ -80,10 +82,8 @@ def download_across_switchover(context: Context, vip: str) -> None:
         download["ended"] > min(traffic.answered_by(new), default=float("inf")),
         "the download ended before the VIP had moved",
     )
-    require(
-        max(gap, traffic.longest_gap_ms()) < MAX_GAP_MS,
-        f"the download paused for {gap} ms, and new connections for {traffic.longest_gap_ms()} ms",
-    )
+    require(gap < MAX_GAP_MS, f"the download paused for {gap} ms")
+    traffic.require_bridged()
 
 
 def fragments(cluster: Cluster) -> int:

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from .. import published
 from ..cluster import timestamp
 from ..context import Context
 from ..outcome import require
@@ -22,8 +23,11 @@ def switchover(context: Context) -> dict[str, Any]:
     watching = cluster[new].python(
         "node.py", "watch", cluster.allocation_id, cluster.nodes[new]["interface_id"], cluster.vip
     )
-    with measure(context.ssh.probe, cluster.vip) as traffic, watching as watch:
+    with measure(context.ssh.probe, cluster.vip, published.INTERVAL_SECONDS) as traffic, watching as watch:
         cluster.switch_over(new)
+    published.compare(context, published.PLANNED_MOVE, traffic)
+    traffic.require_none_refused()
+
     calls = [event for event in cluster.events(new, position) if event.get("operation") == "AssociateAddress"]
     sent = [timestamp(call) for call in calls if call["event"] == "call-started"]
     answered = [timestamp(call) for call in calls if call.get("outcome") == "ok"]

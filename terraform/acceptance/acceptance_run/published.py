@@ -1,0 +1,32 @@
+"""Shows each measured gap beside the client outage that the project's README gives for the same event."""
+
+from typing import NamedTuple
+
+from .console import say
+from .context import Context
+from .report import OUTAGES
+from .traffic import Traffic
+
+# The interval between the requests of the published benchmark.
+INTERVAL_SECONDS = 0.005
+
+
+class Event(NamedTuple):
+    title: str
+    outage: str
+
+
+# A released module does not include that README. tests/acceptance/test_steps.py compares this copy with its table.
+RESTART = Event("nginx is restarted", "9 ms")
+EXIT = Event("nginx is killed", "15 ms")
+CRASH = Event("nginx and the daemon are killed", "10 ms")
+HANG = Event("nginx hangs", "167 ms")
+HOST_FAILURE = Event("The host stops responding", "3,490 ms")
+PLANNED_MOVE = Event("Planned move, new connections", "18 ms")
+
+
+def compare(context: Context, event: Event, traffic: Traffic) -> None:
+    gap, refused = f"{traffic.longest_gap_ms():,} ms", traffic.failures().get("refused", 0)
+    row = {"Event": event.title, "VIP": traffic.ip, "Longest gap": gap, "Published": event.outage, "Refused": refused}
+    context.observed.setdefault(OUTAGES, []).append(row)
+    say(f"  {event.title}: longest gap {gap} (published: {event.outage}), {refused} connections refused")
