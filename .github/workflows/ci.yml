@@ -9,8 +9,12 @@ on:
 permissions:
   contents: read
 
+env:
+  # The parts after `lints` are those of `cargo test`.
+  FAST_PARTS: lints unit core simulation binary
+
 jobs:
-  # Reports the common mistakes long before the job `test` ends. The parts after `lints` are those of `cargo test`.
+  # Reports the common mistakes long before the job `test` ends.
   fast:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
@@ -20,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
       - uses: ./.github/actions/prepare
-      - run: .ci/run lints unit core simulation binary
+      - run: .ci/run ${{ env.FAST_PARTS }}
 
   test:
     runs-on: ubuntu-24.04
@@ -33,7 +37,7 @@ jobs:
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
       - uses: ./.github/actions/prepare
-      - run: .ci/run
+      - run: .ci/run --all --except ${{ env.FAST_PARTS }}
 
   advisories:
     runs-on: ubuntu-24.04

@@ -34,8 +34,8 @@ def main(words: list[str]) -> int:
         if name.startswith("case_")
     }
     cases = {name: case for name, case in cases.items() if not words or any(word in name for word in words)}
-    if not cases:
-        print(f"no case has one of these words in its name: {', '.join(words)}")
+    if unmatched := [word for word in words if not any(word in name for name in cases)]:
+        print(f"no case has one of these words in its name: {', '.join(unmatched)}")
         return 2
     failed = 0
     for name, case in cases.items():

@@ -26,7 +26,8 @@ def main() -> int:
     options = parser.parse_args()
 
     cases = [case for case in CASES if any(word in case.__name__ for word in options.words or [""])]
-    require(cases, f"no case matches {options.words}")
+    for word in options.words:
+        require(any(word in case.__name__ for case in cases), f"no case matches {word!r}")
 
     versions = f"Linux {platform.release()}, {run('nft', '--version').strip()}"
     print(versions, flush=True)

@@ -19,9 +19,9 @@ def judged(name: str, faults: str = "") -> None:
 
 
 def summarize() -> int:
-    """Prints the counts, and returns the exit code."""
+    """Prints the counts, and returns the exit code, which is 1 if a test failed or none ran."""
     print(f"{counts['ok']} passed, {counts['FAILED']} failed, 0 skipped")
-    return 1 if counts["FAILED"] else 0
+    return 1 if counts["FAILED"] or not counts["ok"] else 0
 
 
 def isolated(*arguments: object, seconds: int = 600) -> subprocess.CompletedProcess[str]:

@@ -123,8 +123,8 @@ def report(name: str, problems: list[str]) -> bool:
 
 def main(words: list[str]) -> int:
     cases = [case for case in CASES if not words or any(word in case.name for word in words)]
-    if not cases:
-        print(f"no case has one of these words in its name: {', '.join(words)}")
+    if unmatched := [word for word in words if not any(word in case.name for case in cases)]:
+        print(f"no case has one of these words in its name: {', '.join(unmatched)}")
         return 2
     started = [(case, {program: start(case, program) for program in PROGRAMS}) for case in cases]
     guide = GUIDE.read_text(encoding="utf-8")

@@ -94,8 +94,9 @@ def jobs_of(arguments):
         return [(pair.replace("=", "-"), report_mutation, pair) for pair in arguments.mutation]
     scenarios = all_scenarios()
     wanted = [s for s in chosen(scenarios, arguments.words) if arguments.alone != ("skip" if s.alone else "only")]
-    if not wanted:
-        sys.exit("no scenario is called so; there are:\n" + "\n".join(f"  {scenario.number} {scenario.title}" for scenario in scenarios))
+    unmatched = [word for word in arguments.words if not chosen(scenarios, [word])]
+    if unmatched or not wanted:
+        sys.exit(f"no scenario matches {unmatched or arguments.words}; there are:\n" + "\n".join(f"  {scenario.number} {scenario.title}" for scenario in scenarios))
     if arguments.worker:
         # A fixed shuffle keeps similar loads apart. The short, numbered scenarios are last, so that all labs finish together.
         wanted.sort(key=lambda s: (isinstance(s.number, int), zlib.crc32(s.title.encode())))

@@ -75,8 +75,8 @@ def main():
         TIMING["heartbeat_interval"] = "1s"  # The emulated CPU is ten times slower.
         waiting.POLL_SECONDS = 0.5
     wanted = {title: test for title, test in tests.items() if not words or any(word in title for word in words)}
-    if not wanted:
-        sys.exit("no test is called so; there are:\n" + "\n".join(f"  {title}" for title in tests))
+    if unmatched := [word for word in words if not any(word in title for title in tests)]:
+        sys.exit(f"no test matches {unmatched}; there are:\n" + "\n".join(f"  {title}" for title in tests))
     verdicts = [attempt(title, test, directory(f"{number + 1}")) for number, (title, test) in enumerate(wanted.items())]
     failed = verdicts.count(False)
     if failed:

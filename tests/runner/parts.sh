@@ -232,7 +232,7 @@ part_unit() {
         [[ $path == crates/core/* ]] || selection+=(--test "$(basename "$path" .rs)")
     done
     count cargo_test --lib --bins --examples "${selection[@]}"
-    count cargo_test --doc
+    check "the examples in doc comments" cargo_test --doc # There may be none.
 }
 
 part_core() {
@@ -268,6 +268,7 @@ part_fuzz-all() { count tests/fuzz; }
 part_histories() {
     count python3 -B -m unittest discover -s tests/lab
     count python3 -B -m unittest discover -s tests/runner
+    count python3 -B -m unittest discover -s tests/acceptance
     count python3 -B -m unittest discover -s tests/chaos -t tests
 }
 

@@ -47,6 +47,9 @@ class Part:
         self.failed += 1
         self.notes.append(f"FAILED: {reason}")
 
+    def total(self) -> int:
+        return self.passed + self.failed + self.skipped
+
     def line(self) -> str:
         minutes, seconds = divmod(self.seconds or 0, 60)
         counts = f"{self.passed:5} passed, {self.failed} failed, {self.skipped} skipped, {self.retries} retried"
@@ -86,7 +89,7 @@ def count_results(part: Part, line: str, counts_seeds: bool) -> None:
 
 
 def parse(name: str, record: str, in_ci: bool) -> Part:
-    part, counts_seeds, earlier_failures = Part(name), False, 0
+    part, counts_seeds, earlier_failures, earlier_total = Part(name), False, 0, 0
     for line in record.splitlines():
         match line.split(" ", 2):
             case ["@seeds", *first]:
@@ -97,12 +100,14 @@ def parse(name: str, record: str, in_ci: bool) -> Part:
             case ["@exit", code, command]:
                 if code != "0" and part.failed == earlier_failures:
                     part.fail(f"exit code {code} without a failed test: {command}")
-                earlier_failures = part.failed
+                elif part.total() == earlier_total:
+                    part.fail(f"no test ran: {command}")
+                earlier_failures, earlier_total = part.failed, part.total()
             case _:
                 count_results(part, line, counts_seeds)
     if part.seconds is None:
         part.fail("the part did not finish")
-    elif not (part.passed or part.failed or part.skipped):
+    elif not part.total():
         part.fail("no test ran")
     if in_ci and part.skipped:
         part.notes.append(f"FAILED: CI must run every test, but {part.skipped} did not run")

@@ -59,3 +59,11 @@ class Summary(unittest.TestCase):
     def test_empty_or_unfinished_part_fails(self) -> None:
         self.assertEqual(counts("@exit 0 true"), (0, 1, 0))
         self.assertEqual(parse("part", "1 passed, 0 failed, 0 skipped", in_ci=False).failed, 1)
+
+    def test_runner_without_tests_fails_beside_one_that_passes(self) -> None:
+        passing = "2 passed, 0 failed, 0 skipped\n@exit 0 first"
+        for output in ("", "0 passed, 0 failed, 0 skipped", "test result: ok. 0 passed; 0 failed; 0 ignored;"):
+            empty = f"{output}\n@exit 0 second renamed"
+            for record in (f"{passing}\n{empty}", f"{empty}\n{passing}"):
+                self.assertEqual(counts(record), (2, 1, 0))
+                self.assertEqual(finished(record).notes, ["FAILED: no test ran: second renamed"])
