@@ -23,6 +23,7 @@ output "next_steps" {
     region          = local.region
     groups          = keys(local.groups)
     session_manager = var.session_manager
+    rollout         = "${path.module}/rollout"
     key_name        = var.key_name
     nodes = {
       for name in keys(var.nodes) : name => {

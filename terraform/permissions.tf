@@ -104,7 +104,8 @@ data "aws_iam_policy_document" "bootstrap" {
 
 # --- people -------------------------------------------------------------------------------------
 
-# What Session Manager's agent calls. AWS's own policy for it, AmazonSSMManagedInstanceCore, would also let a node read every
+# What SSM Agent calls for Session Manager and, from version 3.3.40.0, for Run Command.
+# AWS's own policy for the agent, AmazonSSMManagedInstanceCore, would also let a node read every
 # parameter of the account.
 resource "aws_iam_role_policy" "login" {
   for_each = var.session_manager ? var.nodes : {}

@@ -32,6 +32,8 @@ class Cloud:
         self.ec2, self.iam, self.cloudwatch = client("ec2"), client("iam"), client("cloudwatch")
         self.machines: dict[str, Machine] = {}
         self.public_key = ""
+        # The additional files of an image, by its ID, or None if the image does not boot.
+        self.images: dict[str, dict[str, str] | None] = {}
         # The private address of each association, which LocalStack forgets.
         self.bound: dict[str, str] = {}
         self.elastic: dict[str, str] = {}
@@ -79,6 +81,15 @@ class Cloud:
             "LaunchTemplateVersions"
         ][0]["LaunchTemplateData"]
 
+    def tag_with_template(self, instance_id: str, template: str) -> None:
+        """EC2 adds these tags at the launch, but LocalStack does not."""
+        (found,) = self.ec2.describe_launch_templates(LaunchTemplateIds=[template])["LaunchTemplates"]
+        tags = {"id": template, "version": str(found["LatestVersionNumber"])}
+        self.ec2.create_tags(
+            Resources=[instance_id],
+            Tags=[{"Key": f"aws:ec2launchtemplate:{key}", "Value": value} for key, value in tags.items()],
+        )
+
     def launch(self, instance_id: str, template: str | None) -> None:
         found = self.ec2.describe_instances(InstanceIds=[instance_id])["Reservations"][0]["Instances"][0]
         interface, role, user_data = found["NetworkInterfaces"][0], None, b""
@@ -108,6 +119,11 @@ class Cloud:
             ),
         )
         self.machines[instance_id] = machine
+        files = self.images.get(found["ImageId"], {})
+        if files is None:
+            return
+        for path, text in files.items():
+            machine.write(path, text)
         machine.start()
         if ipv6:
             with self.moving:

@@ -1,7 +1,7 @@
 """The only AWS endpoint in the lab. It passes calls to LocalStack and adds what LocalStack lacks.
 
-It checks the nodes' EC2 calls against their roles' policies, serves instance metadata, quotas, Auto Scaling and Session
-Manager's API, limits the addresses of an interface and the instance types, and tells the `Cloud` about changes.
+It checks the nodes' calls against their roles' policies, serves instance metadata, quotas, Auto Scaling, Run Command and
+Session Manager's API, limits the addresses of an interface and the instance types, and tells the `Cloud` about changes.
 """
 
 import base64
@@ -20,8 +20,9 @@ from typing import Any
 import cbor2
 from cloud import REGION, Cloud
 from harness import metadata
-from machine import GATEWAY, PORT, Instance
+from machine import GATEWAY, PORT, Instance, Machine
 from network import AUTOMATIC, ELASTIC
+from run_command import OPERATIONS, RunCommand
 from scaling import AutoScaling
 
 ACCOUNT = "000000000000"
@@ -47,6 +48,10 @@ class Gateway(http.server.ThreadingHTTPServer):
         super().__init__((GATEWAY, PORT), Handler)
         self.cloud = cloud
         self.scaling = AutoScaling(cloud)
+        self.run_command = RunCommand(cloud, self.is_agent_connected)
+        # The actions that the AWS CLI has called.
+        self.cli_actions: set[str] = set()
+        self.denied_to_nodes: set[str] = set()
         self.sessions: set[str] = set()
         self.quotas = dict(QUOTAS)
         # Actions that the user of the acceptance run may not call.
@@ -57,10 +62,21 @@ class Gateway(http.server.ThreadingHTTPServer):
         # A cache. To invalidate it, replace it, so that a read in progress stores its obsolete result in the old one.
         self.policies: dict[str, list[Any]] = {}
 
-    def permits(self, role: str, action: str, query: dict[str, str]) -> bool:
+    def allows(self, role: str, action: str, arns: list[str]) -> bool:
+        """Evaluates actions and resources, but not conditions."""
         policies = self.policies
         if role not in policies:
             policies[role] = self.cloud.policies(role)
+        patterns = [
+            pattern
+            for policy in policies[role]
+            for statement in policy["Statement"]
+            if action in listed(statement["Action"]) and action not in self.denied_to_nodes
+            for pattern in listed(statement["Resource"])
+        ]
+        return bool(patterns) and all(any(fnmatchcase(arn, pattern) for pattern in patterns) for arn in arns)
+
+    def permits(self, role: str, action: str, query: dict[str, str]) -> bool:
         resources = (
             {"RouteTableId": "route-table"}
             if action == "ReplaceRoute"
@@ -69,25 +85,24 @@ class Gateway(http.server.ThreadingHTTPServer):
         arns = [
             f"arn:aws:ec2:{REGION}:{ACCOUNT}:{kind}/{query[key]}" for key, kind in resources.items() if key in query
         ]
-        statements = [
-            statement
-            for policy in policies[role]
-            for statement in policy["Statement"]
-            if f"ec2:{action}" in listed(statement["Action"])
-        ]
-        patterns = [pattern for statement in statements for pattern in listed(statement["Resource"])]
-        return bool(statements) and all(any(fnmatchcase(arn, pattern) for pattern in patterns) for arn in arns)
+        if action == "AssociateAddress":  # The interface's instance is a resource of the call too.
+            arns += [
+                f"arn:aws:ec2:{REGION}:{ACCOUNT}:instance/{machine.instance.id}"
+                for machine in list(self.cloud.machines.values())
+                if machine.instance.interface == query.get("NetworkInterfaceId")
+            ]
+        return self.allows(role, f"ec2:{action}", arns)
+
+    def is_agent_connected(self, machine: Machine) -> bool:
+        """The lab has no agent. A running machine counts as connected if its role grants the agent's actions."""
+        role = machine.instance.role
+        return bool(machine.is_on and role and all(self.allows(role, action, []) for action in AGENT_ACTIONS))
 
     def session_manager(self, operation: str, request: dict[str, str]) -> Response:
-        """The lab has no agent. A running machine counts as connected if its role grants the agent's actions."""
         if operation == "TerminateSession":
             self.sessions.remove(request["SessionId"])
             return 200, [], json.dumps(request).encode()
-        machine = self.cloud.machines[request["Target"]]
-        policies = self.cloud.policies(machine.instance.role) if machine.is_on and machine.instance.role else []
-        connected = AGENT_ACTIONS <= {
-            action for policy in policies for statement in policy["Statement"] for action in listed(statement["Action"])
-        }
+        connected = self.is_agent_connected(self.cloud.machines[request["Target"]])
         if operation == "GetConnectionStatus":
             return 200, [], json.dumps(request | {"Status": "connected" if connected else "notconnected"}).encode()
         if not connected:
@@ -152,6 +167,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def api(self, caller: Instance | None, body: bytes) -> Response:
         gateway, cloud = self.server, self.server.cloud
         operation = self.headers.get("x-amz-target", "").rpartition(".")[2]
+        if self.headers.get("user-agent", "").startswith("aws-cli/"):
+            gateway.cli_actions.add(operation or dict(urllib.parse.parse_qsl(body.decode())).get("Action", ""))
+        if operation in OPERATIONS:
+            return gateway.run_command.call(operation, json.loads(body))
+        if caller and not self.may_access_data(caller.role or "", operation, body):
+            return 403, [], b"<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>"
         if operation in ("GetConnectionStatus", "StartSession", "TerminateSession"):
             return gateway.session_manager(operation, json.loads(body))
         if operation == "GetServiceQuota":
@@ -213,6 +234,17 @@ class Handler(http.server.BaseHTTPRequestHandler):
             content = content.replace(b"<name>stopped</name>", b"<name>stopping</name>")
         return status, headers, content
 
+    def may_access_data(self, role: str, operation: str, body: bytes) -> bool:
+        """Checks a node's requests for parameters and S3 objects."""
+        if operation == "GetParameters":
+            arns = [f"arn:aws:ssm:{REGION}:{ACCOUNT}:parameter{name}" for name in json.loads(body)["Names"]]
+            return self.server.allows(role, "ssm:GetParameters", arns)
+        if "/s3/aws4_request" in self.headers.get("authorization", ""):
+            path = urllib.parse.unquote(urllib.parse.urlsplit(self.path).path).strip("/")
+            action = "ListBucket" if "/" not in path else "PutObject" if self.command == "PUT" else "GetObject"
+            return self.server.allows(role, f"s3:{action}", [f"arn:aws:s3:::{path}"])
+        return True
+
     def carry_out(self, action: str, query: dict[str, str], response: bytes) -> None:
         cloud, instance = self.server.cloud, query.get("InstanceId.1", "")
         power = partial(cloud.later, cloud.power)
@@ -221,13 +253,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
         elif action == "ImportKeyPair":
             cloud.public_key = base64.b64decode(query["PublicKeyMaterial"]).decode()
         elif action == "RunInstances":
-            power(
-                partial(
-                    cloud.launch,
-                    re.findall("<instanceId>(.+?)<", response.decode())[0],
-                    query.get("LaunchTemplate.LaunchTemplateId"),
-                )
-            )
+            launched = re.findall("<instanceId>(.+?)<", response.decode())[0]
+            if template := query.get("LaunchTemplate.LaunchTemplateId"):
+                cloud.tag_with_template(launched, template)
+            power(partial(cloud.launch, launched, template))
         elif action == "TerminateInstances":
             cloud.delete_automatic_interfaces()
             power(partial(cloud.terminate, instance))

@@ -3,12 +3,15 @@
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vipward"
 BASE = CACHE / "bookworm"
 LAYER = CACHE / "acceptance"
+AWS_CLI_VERSION = "1.45.11"
+AWS_CLI = CACHE / f"awscli-{AWS_CLI_VERSION}"
 PACKAGES = "openssh-server sudo nginx-light nftables ethtool postfix"
 INSTALL = f"""
 printf '#!/bin/sh\\nexit 101\\n' > /usr/sbin/policy-rc.d && chmod 755 /usr/sbin/policy-rc.d
@@ -32,6 +35,14 @@ def run(*command: object, text: str | None = None) -> str:
     if done.returncode:
         raise RuntimeError(f"{' '.join(map(str, command))} failed:\n{done.stdout[-2000:]}{done.stderr[-2000:]}")
     return done.stdout
+
+
+def install_aws_cli() -> None:
+    """For terraform/rollout."""
+    if not (AWS_CLI / "complete").exists():
+        run(sys.executable, "-m", "venv", "--clear", AWS_CLI)
+        run(AWS_CLI / "bin/pip", "install", "-q", f"awscli=={AWS_CLI_VERSION}")
+        (AWS_CLI / "complete").touch()
 
 
 def prepare() -> None:

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -16,7 +17,7 @@ import network
 import provider
 from cloud import REGION, Cloud, client
 from gateway import ACCOUNT, Gateway
-from image import REPOSITORY, run
+from image import AWS_CLI, REPOSITORY, run
 from machine import ENVIRONMENT, GATEWAY, PORT
 from waiting import demand, wait_until
 
@@ -25,6 +26,8 @@ DEBIAN = {
     "ami_id": "ami-0123456789abcdef0", "name": "debian-12-amd64-20260101-1", "owner_id": "136693071363", "public": True, "architecture": "x86_64",
     "virtualization_type": "hvm", "root_device_type": "ebs", "root_device_name": "/dev/xvda", "description": "Debian 12",
 }  # fmt: skip
+# A test defines their contents in `Cloud.images`.
+OWN_IMAGES = [f"ami-{number:017}" for number in range(1, 6)]
 
 
 class Lab:
@@ -41,7 +44,8 @@ class Lab:
         # The provider prefixes this endpoint's host name with the account ID.
         (directory / "hosts").write_text(f"127.0.0.1 localhost\n{GATEWAY} s3-control.test {ACCOUNT}.s3-control.test\n")
         run("mount", "--bind", directory / "hosts", "/etc/hosts")
-        (directory / "images.json").write_text(json.dumps([DEBIAN]))
+        own_images = [DEBIAN | {"ami_id": image, "name": image} for image in OWN_IMAGES]
+        (directory / "images.json").write_text(json.dumps([DEBIAN, *own_images]))
         (directory / "terraform.rc").write_text(
             f'provider_installation {{\n  filesystem_mirror {{\n    path = "{provider.MIRROR}"\n  }}\n}}\n'
         )
@@ -72,11 +76,26 @@ class Lab:
             "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_REGION": REGION, "AWS_ENDPOINT_URL": ENVIRONMENT["AWS_ENDPOINT_URL"],
             "AWS_ENDPOINT_URL_S3_CONTROL": f"http://s3-control.test:{PORT}", "TF_CLI_CONFIG_FILE": str(directory / "terraform.rc"),
         }  # fmt: skip
+        self.preload_aws_cli()
         self.cloud = Cloud(directory, logs)
         self.gateway = Gateway(self.cloud)
         threading.Thread(target=self.gateway.serve_forever, daemon=True).start()
         wait_until("LocalStack starts", lambda: b"\nReady." in (logs / "localstack.log").read_bytes(), within=300)
         self.count = 0
+
+    def preload_aws_cli(self) -> None:
+        python, script = str(AWS_CLI / "bin/python"), str(Path(__file__).with_name("aws_cli.py"))
+        socket, program = self.directory / "aws.sock", self.directory / "bin/aws"
+        with (self.logs / "aws-cli.log").open("wb") as log:
+            # It ends with the PID namespace.
+            command = [python, "-I", script, "serve", str(socket)]
+            subprocess.Popen(command, env=self.environment, stdout=log, stderr=log, start_new_session=True)
+        wait_until("the AWS CLI starts", socket.exists, within=300)
+
+        program.parent.mkdir()
+        program.write_text(f'#!/bin/sh\nexec {shlex.join([python, "-IS", script, "call", str(socket)])} "$@"\n')
+        program.chmod(0o755)
+        self.environment["PATH"] = f"{program.parent}:{os.environ['PATH']}"
 
     def module(self) -> Path:
         """A copy of the module that a test may change."""

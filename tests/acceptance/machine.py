@@ -1,6 +1,7 @@
 """An EC2 instance in the lab: a container that boots systemd, runs its user data, and accepts the key pair over SSH."""
 
 import shutil
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -47,7 +48,7 @@ class Machine:
         self.subnet = instance.addresses[0].split(".")[2]
         self.container = Container(directory, self.link, f"{LAYER}/files:{BASE}")
         self.path, self.root, self.write = self.container.path, self.container.root, self.container.write
-        self.is_on = False
+        self.is_on, self.started = False, 0.0
         self.provision()
 
     def provision(self) -> None:
@@ -103,7 +104,7 @@ class Machine:
         if self.instance.public_ip:
             run("ip", "route", "replace", self.instance.public_ip, "via", self.instance.addresses[0])
         self.container.start(self.link)
-        self.is_on = True
+        self.is_on, self.started = True, time.monotonic()
 
     def stop(self, *, orderly: bool) -> None:
         if not self.is_on:

@@ -7,6 +7,7 @@ import traceback
 from pathlib import Path
 
 sys.path += [str(Path(__file__).resolve().parents[1] / name) for name in ("lab", "terraform", ".")]
+import rollouts  # noqa: E402
 import scenarios  # noqa: E402
 from cloud import client  # noqa: E402
 from lab import TARGET, Lab  # noqa: E402
@@ -32,26 +33,23 @@ def add_bystanders(lab: Lab) -> None:
 
 def main() -> int:
     share, arguments = int(sys.argv[1]), sys.argv[2:]
-    known = {test.__name__: test for tests in scenarios.FULL for test in tests}
-    if arguments != ["--full"] and not set(arguments) <= set(known):
-        print("Arguments: --full, --prepare, or any of", *known, sep="\n  ", file=sys.stderr)
+    known = {test.__name__: test for tests in (*scenarios.FULL, *rollouts.ALL) for test in tests}
+    suite = {"": scenarios.SHORT, "--full": scenarios.FULL, "--rollout": rollouts.ALL}.get(" ".join(arguments))
+    if not suite and not set(arguments) <= set(known):
+        print("Arguments: --full, --rollout, --prepare, or any of", *known, sep="\n  ", file=sys.stderr)
         return 2
-    tests = (
-        scenarios.FULL[share]
-        if arguments == ["--full"]
-        else [known[name] for name in arguments[share::2]] or scenarios.SHORT[share]
-    )
+    tests = suite[share] if suite else [known[name] for name in arguments[share::2]]
     logs = TARGET / f"test-logs/acceptance-{share}"
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
     # The mount ends with the namespace.
     directory = Path("/run/lab")
     directory.mkdir()
+    has_alarms = any(test is scenarios.the_steps_in_one_subnet_pass or test.__module__ == "rollouts" for test in tests)
     lab = Lab(
         directory,
         logs,
-        "ec2,s3,s3control,sts,iam,ssm,secretsmanager"
-        + (",sns,sqs,cloudwatch" if scenarios.the_steps_in_one_subnet_pass in tests else ""),
+        "ec2,s3,s3control,sts,iam,ssm,secretsmanager" + (",sns,sqs,cloudwatch" if has_alarms else ""),
     )
     add_bystanders(lab)
     failed = 0

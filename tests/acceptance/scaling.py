@@ -95,6 +95,7 @@ class AutoScaling:
                 TagSpecifications=[{"ResourceType": "instance", "Tags": tags}],
             )
             group.instance = launched["Instances"][0]["InstanceId"]
+            cloud.tag_with_template(group.instance, template)
             cloud.launch(group.instance, template)
         elif group.instance and not wanted:
             cloud.ec2.terminate_instances(InstanceIds=[group.instance])

@@ -1,0 +1,175 @@
+"""The command line: makes a plan, shows it, asks, and carries it out."""
+
+import argparse
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+from . import decisions, state
+from .aws import Aws
+from .decisions import Step
+from .model import Cluster, Failure, Observation
+from .nodes import Nodes
+from .steps import Rollout
+from .terraform import Terraform
+
+LONGEST_TIMEOUT = 36000
+
+
+def parse(arguments: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="rollout",
+        description="Bring a vipward cluster's nodes up to date, one at a time. Run it in the root module, after an apply.",
+        epilog="To resume after an interruption, run the same command again.",
+        allow_abbrev=False,
+    )
+    add = parser.add_argument
+    add("--dry-run", action="store_true", help="only print the plan")
+    add("--yes", action="store_true", help="do not ask for confirmation")
+    add("--replace", action="store_true", help="also replace each instance whose launch template has changed")
+    add("--files", choices=("image", "master"), help="with --replace: the source of a new load balancer's files")
+    add("--module", metavar="ADDRESS", help="the cluster's module, such as module.vipward, if there are several")
+    add("--timeout", metavar="SECONDS", type=int, default=600, help="the limit for each boot and wait (default: 600)")
+    # One list keeps their order, which determines their precedence.
+    for option, value in (("-var", "NAME=VALUE"), ("-var-file", "FILE")):
+        add(
+            option,
+            f"-{option}",
+            metavar=value,
+            dest="variables",
+            action="append",
+            default=[],
+            type=f"{option}={{}}".format,
+            help="as in your `terraform apply`; only --replace needs it",
+        )
+
+    options = parser.parse_args(arguments)
+    if options.replace and not options.files:
+        parser.error(
+            "--replace requires `--files image`, which deploys the load balancer's files from the image and `setup`,"
+            " or `--files master`, which copies them from the master"
+        )
+    if options.files and not options.replace:
+        parser.error("--files requires --replace")
+    if not 1 <= options.timeout <= LONGEST_TIMEOUT:
+        parser.error(f"--timeout must be between 1 and {LONGEST_TIMEOUT} seconds")
+    return options
+
+
+def roll_out(options: argparse.Namespace, terraform: Terraform, connect: Callable[[Cluster], Aws]) -> None:
+    changes, interrupted = [], None
+    if options.replace:
+        print("Checking that Terraform's plan is empty.", flush=True)
+        plan = terraform.plan()
+        cluster = state.find_cluster(plan.get("prior_state", {}), options.module)
+        changes = state.planned_changes(plan)
+        interrupted = decisions.interrupted_node(cluster, changes)
+        decisions.require_compatible_files(cluster, options.files)
+    else:
+        cluster = state.find_cluster(terraform.state(), options.module)
+
+    print(f"Inspecting cluster {cluster.name} in {cluster.region}.", flush=True)
+    nodes = Nodes(connect(cluster), options.timeout)
+    seen = observe(options, cluster, nodes)
+    for name in cluster.nodes:
+        print(f"  {describe(cluster, seen, name)}", flush=True)
+
+    if options.replace:
+        steps = decisions.plan_replacement(cluster, seen, options.files, interrupted)
+    else:
+        steps = decisions.plan_update(cluster, seen)
+    unfinished = [] if interrupted else [change.address for change in changes]
+    print_plan(unfinished, steps)
+    if options.dry_run:
+        return
+    if not options.yes:
+        confirm()
+
+    if unfinished:
+        print("Finishing the interrupted apply.", flush=True)
+        terraform.apply()
+    rollout = Rollout(cluster, nodes, terraform, options.files)
+    for number, step in enumerate(steps, 1):
+        print(f"[{number}/{len(steps)}] {step.node}: {step.action.value}", flush=True)
+        rollout.take(step)
+    print_result(options, cluster, nodes)
+
+
+def observe(options: argparse.Namespace, cluster: Cluster, nodes: Nodes) -> Observation:
+    """Waits for nodes that the apply has just added. A replacement waits in its own steps."""
+    seen = nodes.observe()
+    starting = decisions.starting_nodes(seen)
+    if options.replace:
+        is_added = decisions.has_layout_changed(cluster, seen) or not seen.statuses
+        starting = [name for name in starting if is_added and not seen.instances[name].is_outdated]
+
+    for name in starting:
+        nodes.await_boot(name)
+    return nodes.observe() if starting else seen
+
+
+def describe(cluster: Cluster, seen: Observation, name: str) -> str:
+    groups = ", ".join(group.name for group in decisions.mastered_groups(cluster, seen, name))
+    role = "witness" if cluster.nodes[name].is_witness else f"master of {groups}" if groups else "standby"
+    instance = seen.instances.get(name)
+
+    outdated = decisions.differences(cluster, seen, name) + (["instance"] if instance and instance.is_outdated else [])
+    facts = [decisions.problem(seen, name), f"has an outdated {' and '.join(outdated)}" if outdated else None]
+    identity = f"{role}, {instance.id}" if instance else role
+    return f"{name} ({identity}) {', and '.join(filter(None, facts)) or 'is up to date'}"
+
+
+def print_plan(unfinished: list[str], steps: list[Step]) -> None:
+    print("\nPlan:")
+    for address in unfinished:
+        print(f"  Finish the interrupted apply: update {address}")
+    for number, step in enumerate(steps, 1):
+        print(f"  {number}. {step.node}: {step.action.value}")
+    print(flush=True)
+
+
+def confirm() -> None:
+    try:
+        answer = input("Continue? [yes/no] ")
+    except EOFError:
+        raise Failure("there was no answer, and nothing was changed. In a pipeline, pass --yes.") from None
+    if answer.strip().lower() not in ("y", "yes"):
+        raise Failure("cancelled. Nothing was changed.")
+
+
+def print_result(options: argparse.Namespace, cluster: Cluster, nodes: Nodes) -> None:
+    if options.replace:
+        for name, status in nodes.observe(cluster.balancers).statuses.items():
+            if status.has_drifted:
+                print(f"warning: {name} differs from the master; run `sudo vipward diff {name}` on the master.")
+
+    print("The rollout is complete.")
+    if outdated := sorted(name for name, instance in nodes.instances.items() if instance.is_outdated):
+        print(f"Only --replace deploys the changed launch template of {', '.join(outdated)}.")
+
+
+def find_program(name: str) -> str:
+    if path := shutil.which(name):
+        return path
+    raise Failure(f"`{name}` is not in PATH. The rollout requires Terraform and the AWS CLI.")
+
+
+def main() -> int:
+    options = parse(sys.argv[1:])
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+    try:
+        aws = find_program("aws")
+        with tempfile.TemporaryDirectory(prefix="vipward-rollout-") as directory:
+            terraform = Terraform(find_program("terraform"), options.variables, Path(directory))
+            roll_out(options, terraform, lambda cluster: Aws(aws, cluster))
+    except Failure as failure:
+        print(f"error: {failure}", file=sys.stderr)
+        return 1
+    except KeyboardInterrupt:
+        print("\nInterrupted. A node may be left in maintenance: run the same command again.", file=sys.stderr)
+        return 130
+    return 0

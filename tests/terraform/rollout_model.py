@@ -1,0 +1,289 @@
+"""A model of Terraform, EC2 and the nodes, which replaces the adapters of terraform/rollout.
+
+It raises AssertionError if the program terminates a node that the cluster needs.
+"""
+
+import base64
+import contextlib
+import functools
+import gzip
+import hashlib
+import io
+import itertools
+import json
+import sys
+import tomllib
+from dataclasses import dataclass
+from pathlib import Path
+from unittest import mock
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "terraform"))
+from vipward_rollout import cli, node  # noqa: E402
+from vipward_rollout.model import Failure, Instance, Unreachable  # noqa: E402
+
+MODULE = "module.vipward"
+# The faulty images, by the stage that can detect them.
+UNBOOTABLE, FAILS_CHECK, FAILS_PROBE = "unbootable", "fails the check", "fails the probe"
+ARBITER = '[arbiter]\nkind = "s3"\nbucket = "votes"\n'
+
+parse_options = functools.cache(lambda *arguments: cli.parse(list(arguments)))
+
+
+@functools.cache
+def describe(configuration):
+    settings, sha256 = tomllib.loads(configuration), hashlib.sha256(configuration.encode()).hexdigest()
+    return {"configuration_sha256": sha256, "layout": node.layout(settings), "arbiter": node.arbiter(settings)}
+
+
+class Killed(BaseException):
+    pass
+
+
+@contextlib.contextmanager
+def simulated_time():
+    pauses = []
+    with mock.patch("time.sleep", pauses.append), mock.patch("time.monotonic", lambda: sum(pauses)):
+        yield
+
+
+@dataclass
+class Machine:
+    id: str
+    image: str
+    files: str
+    configuration: str
+    standing: str = "ready"
+    is_running: bool = True
+    has_agent: bool = True
+    is_paused: bool = False
+    connections: int = 0
+
+
+class World:
+    def __init__(self, names=("lb-a", "lb-b", "witness"), masters=None, self_healing=(), settings=""):
+        self.names, self.self_healing, self.settings = names, self_healing, settings
+        self.masters = dict(masters or {"web": "lb-a"})
+        self.image, self.numbers = "old", itertools.count()
+        self.machines = {name: self.new_machine() for name in names}
+        self.arbiter_problem, self.probe_state = None, None
+        self.other_changes, self.has_stale_policy, self.untracked = [], False, set()
+
+        self.history, self.served = [], {"old"}
+        self.kill_after = None
+
+    def roll_out(self, *arguments):
+        """Returns the error, or an empty string."""
+
+        def connect(cluster):
+            self.cluster = cluster
+            return self
+
+        with simulated_time(), contextlib.redirect_stdout(io.StringIO()):
+            try:
+                cli.roll_out(parse_options("--timeout", "10", *arguments), self, connect)
+            except Failure as failure:
+                return str(failure)
+        return ""
+
+    def replace(self, files="image"):
+        return self.roll_out("--yes", "--replace", "--files", files)
+
+    def record(self, action, name):
+        self.history.append((action, name))
+        if len(self.history) == self.kill_after:
+            raise Killed
+
+    def targets(self, action):
+        return [name for recorded, name in self.history if recorded == action]
+
+    def summary(self):
+        machines = {name: vars(machine) | {"id": None, "connections": 0} for name, machine in self.machines.items()}
+        return machines, self.masters, self.has_stale_policy, sorted(self.targets("launch"))
+
+    # --- Terraform --------------------------------------------------------------------------------
+
+    def configuration(self):
+        text = 'cluster = "web"\n'
+        for name in self.names:
+            role = "witness" if name == "witness" else "balancer"
+            text += f'[[nodes]]\nname = "{name}"\nrole = "{role}"\nlinks = []\nnetwork_interface_id = "eni-{name}"\n'
+        priority = ", ".join(f"{name} = 1" for name in self.names if name != "witness")
+        for group in self.masters:
+            text += f'[[groups]]\nname = "{group}"\npriority = {{ {priority} }}\npreempt = false\nprobe.http = "/"\n'
+        return text + self.settings
+
+    def state(self):
+        def resource(kind, name, index, **values):
+            return {"mode": "managed", "type": kind, "name": name, "index": index, "values": values}
+
+        wanted = json.dumps({"configuration": self.configuration(), "package": None})
+        parameter = resource("aws_ssm_parameter", "configuration", None, arn="arn:aws:ssm:eu-west-1:0:parameter")
+        parameter["values"]["name"] = "/vipward/web/configuration"
+        parameter["values"]["value"] = base64.b64encode(gzip.compress(wanted.encode()))
+        resources = [parameter, *(resource("aws_launch_template", "node", name, id="lt") for name in self.names)]
+        resources += [resource("aws_autoscaling_group", "node", name) for name in self.self_healing]
+        return {"values": {"root_module": {"child_modules": [{"address": MODULE, "resources": resources}]}}}
+
+    def plan(self, replace=None):
+        self.planned = {}
+        for name in set(self.names) - set(self.self_healing):
+            if name not in self.machines or name in self.untracked:
+                self.planned[name] = ["create"]
+            elif replace == f'{MODULE}.aws_instance.node["{name}"]':
+                self.planned[name] = ["delete", "create"]
+
+        changes = [(f'aws_instance.node["{name}"]', actions) for name, actions in self.planned.items()]
+        if changes or self.has_stale_policy:
+            changes.append(('aws_iam_role_policy.daemon["lb-a"]', ["update"]))
+        entries = [
+            {"address": f"{MODULE}.{address}", "type": address.split(".")[0], "change": {"actions": actions}}
+            | {"module_address": MODULE, "mode": "managed"}
+            for address, actions in changes + self.other_changes
+        ]
+        return {"prior_state": self.state(), "resource_changes": entries}
+
+    def apply(self):
+        for name, actions in self.planned.items():
+            self.has_stale_policy = True
+            if "delete" in actions:
+                self.terminate(self.machines[name].id)
+            self.launch(name)
+        self.has_stale_policy = False
+        self.record("apply", None)
+
+    # --- EC2 --------------------------------------------------------------------------------------
+
+    def new_machine(self):
+        boots = self.image != UNBOOTABLE
+        identity = f"i-{next(self.numbers)}"
+        return Machine(identity, self.image, self.image, self.configuration(), is_running=boots, has_agent=boots)
+
+    def launch(self, name):
+        assert name not in self.machines, "the interface is in use"
+        self.untracked.discard(name)
+        machine = self.machines[name] = self.new_machine()
+        if name != "witness" and machine.files != self.reference():
+            machine.standing = "quarantined"
+        self.record("launch", name)
+
+    def instances(self):
+        found = {
+            name: Instance(machine.id, "running", machine.image != self.image, name in self.targets("launch"))
+            for name, machine in self.machines.items()
+        }
+        for name in self.self_healing - self.machines.keys():
+            self.launch(name)
+        return found
+
+    def name_of(self, instance_id):
+        return next(name for name, machine in self.machines.items() if machine.id == instance_id)
+
+    def terminate(self, instance_id):
+        name = self.name_of(instance_id)
+        machine = self.machines.pop(name)
+        assert name not in self.masters.values() and not machine.connections, f"{name} has clients"
+        assert len(self.running()) == len(self.names) - 1 and not self.arbiter_problem, "the quorum is lost"
+        assert all(self.machines[master].files in ("old", "new") for master in self.masters.values())
+
+        if machine.is_running and (name != "witness" or len(self.names) == 3):
+            excused = self.machines.values() if name == "witness" else [machine]
+            assert any(entry.standing == "maintenance" for entry in excused), "no-standby pages"
+        self.record("terminate", name)
+
+    # --- the nodes --------------------------------------------------------------------------------
+
+    def running(self):
+        return [name for name, machine in self.machines.items() if machine.is_running]
+
+    def reference(self):
+        return self.machines[next(iter(self.masters.values()))].files
+
+    def run(self, instance_id, request, arguments, _seconds):
+        name = self.name_of(instance_id)
+        assert request in node.REQUESTS
+        if not self.machines[name].has_agent:
+            raise Unreachable("no agent")
+
+        result = getattr(self, request)(name, **arguments)
+        if request != "inspect":
+            self.record(request, name)
+        return result or {}
+
+    def inspect(self, name, tests_arbiter):
+        machine = self.machines[name]
+        groups = {
+            group: {"master": master, "term": 1, "served_by": master, "probe": self.probe(name, group, 0)["state"]}
+            | {"arbiter_problem": self.arbiter_problem if tests_arbiter else None}
+            for group, master in self.masters.items()
+        }
+        for other in self.machines.values():
+            other.connections -= other.connections > 0 and other.standing == "maintenance"
+
+        status = {
+            "standing": machine.standing,
+            "votes": True,
+            "has_drifted": machine.files != self.reference(),
+            "defect": "fails a check" if machine.files == FAILS_CHECK else None,
+            "reachable_peers": [peer for peer in self.running() if peer != name],
+            "groups": groups,
+            "drains": {peer: other.connections for peer, other in self.machines.items() if other.connections},
+            "drain_seconds": 300,
+        }
+        return describe(machine.configuration) | {
+            "package": None,
+            "is_booting": False,
+            "is_paused": machine.is_paused,
+            "status": status if machine.is_running else None,
+        }
+
+    def configure(self, name, sha256):
+        self.machines[name].configuration = self.configuration()
+        self.machines[name].is_running = "crash" not in self.settings
+
+    def await_boot(self, name, seconds):
+        if name not in self.running():
+            raise Failure("vipward is not running")
+
+    def await_checks(self, name, seconds):
+        self.await_boot(name, seconds)
+        if self.machines[name].files == FAILS_CHECK:
+            raise Failure("a check fails")
+
+    def wait(self, name, seconds):
+        self.await_checks(name, seconds)
+        ready = {peer for peer in self.running() if self.machines[peer].standing == "ready"}
+        is_complete = len(self.running()) == len(self.names) and not self.has_stale_policy
+        if not is_complete or name not in ready or len(ready - {"witness"}) < 2:
+            raise Failure("wait has timed out")
+
+    def adopt_files(self, name, files, seconds):
+        machine = self.machines[name]
+        if machine.standing == "quarantined":
+            machine.files = machine.files if files == "image" else self.reference()
+            self.await_checks(name, seconds)
+            machine.standing = "ready"
+
+    def probe(self, _name, group, seconds):
+        master = self.masters[group]
+        state = "failing" if self.machines[master].files == FAILS_PROBE else "passing"
+        return {"state": self.probe_state or state, "reason": "a reason", "master": master}
+
+    def switch_over(self, _name, group, to, force):
+        old, new = self.machines[self.masters[group]], self.machines[to]
+        if new.standing != "ready" or (new.files != old.files and not force):
+            raise Failure("the switchover was refused")
+        old.connections, new.connections = 8, 0
+        self.masters[group] = to
+        self.served.add(new.files)
+
+    def begin_maintenance(self, name, target):
+        for group in [group for group, master in self.masters.items() if master == target]:
+            self.switch_over(name, group, min(set(self.running()) - {target}), force=False)
+        self.machines[target].standing = "maintenance"
+
+    def pause(self, name):
+        self.begin_maintenance(name, name)
+        self.machines[name].is_paused = True
+
+    def resume(self, name):
+        self.machines[name].standing, self.machines[name].is_paused = "ready", False

@@ -1,0 +1,204 @@
+"""The decisions of terraform/rollout, on a model of the cluster. tests/acceptance/rollouts.py has the full runs."""
+
+import itertools
+import unittest
+from unittest import mock
+
+from rollout_model import ARBITER, FAILS_CHECK, FAILS_PROBE, UNBOOTABLE, Killed, World
+from vipward_rollout import state
+from vipward_rollout.model import Failure
+
+SETTING = "[limits]\nrepairs = 5\n"
+LAYOUTS = {
+    "witness": {},
+    "arbiter": {"names": ("lb-a", "lb-b"), "settings": ARBITER},
+    "self-healing": {"self_healing": ("lb-a", "lb-b", "witness")},
+    "active-active": {"masters": {"one": "lb-a", "two": "lb-b"}},
+    "three load balancers": {"names": ("lb-a", "lb-b", "lb-c")},
+}
+
+
+def with_image(image, layout="witness"):
+    world = World(**LAYOUTS[layout])
+    world.image = image
+    return world
+
+
+class DefaultPass(unittest.TestCase):
+    def test_each_node_waits_before_the_next_and_the_master_is_last(self):
+        world = with_image("new")
+        self.assertEqual(world.roll_out("--yes"), "")
+        expected = [(action, name) for name in ("lb-b", "witness", "lb-a") for action in ("configure", "wait")]
+        self.assertEqual(world.history, expected)
+
+    def test_the_master_of_the_first_group_follows_other_masters(self):
+        world = World(**LAYOUTS["active-active"])
+        world.roll_out("--yes")
+        self.assertEqual(world.targets("configure"), ["witness", "lb-b", "lb-a"])
+
+    def test_a_new_group_postpones_wait(self):
+        world = World()
+        world.masters["api"] = "lb-a"
+        self.assertEqual(world.roll_out("--yes"), "")
+        self.assertEqual([action for action, _ in world.history], ["configure", "await_checks"] * 3 + ["wait"] * 3)
+
+    def test_stopped_daemons_are_started_before_wait(self):
+        for names in (["witness"], ["lb-a", "lb-b", "witness"]):
+            world = World()
+            for name in names:
+                world.machines[name].is_running = False
+            self.assertEqual(world.roll_out("--yes"), "")
+
+    def test_a_bad_setting_stays_on_one_node_until_it_is_reverted(self):
+        for new_groups in ({}, {"api": "lb-a"}):
+            world = World()
+            world.masters |= new_groups
+            world.settings = "# crash"
+            for _ in range(2):
+                self.assertIn("lb-b: vipward is not running", world.roll_out("--yes"))
+            self.assertEqual(set(world.targets("configure")), {"lb-b"})
+
+            world.settings = ""
+            self.assertEqual(world.roll_out("--yes"), "")
+
+
+class Refusals(unittest.TestCase):
+    def assert_refused(self, world, error, text):
+        self.assertIn(text, error)
+        self.assertEqual(world.history, [])
+
+    def test_nothing_changes_without_consent(self):
+        world = with_image("new")
+        world.has_stale_policy = True
+        self.assertEqual(world.roll_out("--replace", "--files", "image", "--dry-run", "--yes"), "")
+        for answer, text in ((["no"], "cancelled"), ([""], "cancelled"), (EOFError, "--yes")):
+            with mock.patch("builtins.input", side_effect=answer):
+                self.assert_refused(world, world.roll_out("--replace", "--files", "image"), text)
+
+    def test_a_changed_arbiter_names_its_procedure(self):
+        world = World(**LAYOUTS["arbiter"])
+        world.settings = ARBITER.replace("votes", "ballots")
+        self.assert_refused(world, world.roll_out("--yes"), "Change groups, addresses or the arbiter")
+
+    def test_the_maintenance_of_an_operator_is_not_ended(self):
+        world = World()
+        world.machines["lb-b"].standing = "maintenance"
+        for error in (world.roll_out("--yes"), world.replace()):
+            self.assert_refused(world, error, "maintenance off lb-b")
+
+    def test_a_master_without_an_agent_is_not_replaced(self):
+        world = with_image("new")
+        world.machines["lb-a"].has_agent = False
+        for error in (world.roll_out("--yes"), world.replace()):
+            self.assert_refused(world, error, "lb-a does not respond")
+
+    def test_pull_excludes_the_files_of_the_image(self):
+        world = World(settings='[consistency]\nrepair = "pull"')
+        self.assert_refused(world, world.replace(), "--files master")
+
+    def test_the_plan_must_be_empty(self):
+        for change in (("aws_eip.own", ["update"]), ('aws_instance.node["lb-a"]', ["delete", "create"])):
+            world = with_image("new")
+            world.other_changes = [change]
+            self.assert_refused(world, world.replace(), change[0])
+
+    def test_no_node_is_terminated_while_a_different_voter_is_down(self):
+        world = with_image("new")
+        world.machines["lb-b"].is_running = world.machines["witness"].is_running = False
+        self.assert_refused(world, world.replace(), "witness is not running")
+
+    def test_no_node_is_terminated_while_the_arbiter_is_down(self):
+        world = with_image("new", "arbiter")
+        world.machines["lb-b"].standing, world.arbiter_problem = "quarantined", "access denied"
+        self.assert_refused(world, world.replace(), "cannot use the arbiter")
+
+    def test_one_cluster_must_be_selected(self):
+        document = World().state()
+        modules = document["values"]["root_module"]["child_modules"]
+        modules.append(modules[0] | {"address": "module.second"})
+
+        self.assertEqual(state.find_cluster(document, "module.second").module, "module.second")
+        self.assertRaisesRegex(Failure, "module.vipward, module.second", state.find_cluster, document, None)
+        self.assertRaisesRegex(Failure, "root module", state.find_cluster, {}, None)
+
+
+class Replacement(unittest.TestCase):
+    def test_the_default_pass_precedes_the_standby_the_master_and_the_witness(self):
+        world = with_image("new")
+        self.assertEqual(world.replace(), "")
+        self.assertEqual([action for action, _ in world.history[:6]], ["configure", "wait"] * 3)
+        self.assertEqual(world.targets("terminate"), ["lb-b", "lb-a", "witness"])
+
+    def test_every_layout_gets_the_chosen_files_and_a_second_run_changes_nothing(self):
+        for layout, (files, expected) in itertools.product(LAYOUTS, (("image", "new"), ("master", "old"))):
+            with self.subTest(layout=layout, files=files):
+                world = with_image("new", layout)
+                self.assertEqual((world.replace(files), world.replace(files)), ("", ""))
+                self.assertCountEqual(world.targets("launch"), world.names)
+                self.assertEqual({world.machines[name].files for name in ("lb-a", "lb-b")}, {expected})
+                self.assertEqual({machine.standing for machine in world.machines.values()}, {"ready"})
+
+    def test_a_broken_node_is_first(self):
+        world = with_image("new")
+        world.machines["witness"].is_running = world.machines["witness"].has_agent = False
+        self.assertEqual(world.replace(), "")
+        self.assertEqual(world.history[0], ("terminate", "witness"))
+
+    def test_an_instance_that_terraform_has_not_recorded_is_replaced(self):
+        world = World()
+        world.untracked = {"lb-b"}
+        self.assertEqual(world.replace(), "")
+        self.assertEqual(world.targets("terminate"), ["lb-b"])
+
+    def test_a_change_that_appears_during_the_rollout_is_not_applied(self):
+        world = with_image("new")
+        world.await_boot = lambda *_, **__: world.other_changes.append(("aws_launch_template.node", ["update"]))
+        self.assertIn("aws_launch_template", world.replace())
+        self.assertEqual(world.targets("apply"), [])
+
+    def test_a_voter_that_fails_during_the_drain_stops_the_replacement(self):
+        world = with_image("new")
+        world.begin_maintenance = lambda *_, **__: setattr(world.machines["witness"], "is_running", False)
+        self.assertIn("not safe to terminate lb-b", world.replace())
+
+    def test_a_bad_image_spares_the_master_and_a_revert_repairs_the_cluster(self):
+        for layout, image in itertools.product(LAYOUTS, (UNBOOTABLE, FAILS_CHECK, FAILS_PROBE)):
+            with self.subTest(layout=layout, image=image):
+                world = with_image(image, layout)
+                self.assertIn("revert", world.replace())
+                self.assertIn("revert", world.replace())
+                self.assertEqual(set(world.masters.values()), {"lb-a"})
+                self.assertEqual(image in world.served, image == FAILS_PROBE)
+                self.assertTrue(image == UNBOOTABLE or world.machines["lb-b"].standing == "maintenance")
+
+                world.image = "old"
+                self.assertEqual(world.replace(), "")
+                self.assertEqual({machine.image for machine in world.machines.values()}, {"old"})
+                self.assertNotIn("lb-a", world.targets("terminate"))
+
+    def test_an_unknown_probe_is_no_evidence(self):
+        world = with_image("new")
+        world.probe_state = "unknown"
+        self.assertIn("no node can probe", world.replace())
+        self.assertEqual(world.masters, {"web": "lb-a"})
+
+    def test_the_standby_returns_if_the_new_witness_does_not_boot(self):
+        world = with_image(UNBOOTABLE)
+        world.machines["lb-a"].image = world.machines["lb-b"].image = UNBOOTABLE
+        self.assertIn("witness does not respond", world.replace())
+        self.assertEqual((world.targets("pause"), world.machines["lb-b"].standing), (["lb-b"], "ready"))
+
+    def test_a_kill_after_any_action_ends_in_the_same_cluster(self):
+        cases = (("new", "image"), ("new", "master"), (FAILS_CHECK, "image"), (FAILS_PROBE, "image"))
+        for layout, (image, files) in itertools.product(LAYOUTS, cases):
+            complete = with_image(image, layout)
+            complete.settings += SETTING
+            fails = bool(complete.replace(files))
+
+            for count, action in enumerate(complete.history, 1):
+                with self.subTest(layout=layout, image=image, files=files, count=count, action=action):
+                    world = with_image(image, layout)
+                    world.settings, world.kill_after = complete.settings, count
+                    self.assertRaises(Killed, world.replace, files)
+                    self.assertEqual(bool(world.replace(files)), fails)
+                    self.assertEqual(world.summary(), complete.summary())

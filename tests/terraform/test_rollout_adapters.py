@@ -1,0 +1,128 @@
+"""How terraform/rollout reads its options, and the results of AWS and of the nodes' commands."""
+
+import ast
+import contextlib
+import io
+import itertools
+import json
+import tempfile
+import unittest
+from pathlib import Path
+from subprocess import CompletedProcess
+from unittest import mock
+
+from rollout_model import simulated_time
+from vipward_rollout import cli, node
+from vipward_rollout.aws import NODE_SCRIPT, ApiError, Aws
+from vipward_rollout.model import Failure, Unreachable
+
+SENT = {"Command": {"CommandId": "c"}}
+
+
+def error(code):
+    return ApiError("ssm", f"An error occurred ({code}) when calling the operation")
+
+
+def invocation(status, output=""):
+    return {"CommandId": "c", "Status": status, "StatusDetails": status, "StandardOutputContent": output}
+
+
+class Options(unittest.TestCase):
+    def test_variables_keep_their_order_and_text(self):
+        options = cli.parse(["-var", 'a={b="c d"}', "-var-file=x y", "-var=a=2"])
+        self.assertEqual(options.variables, ['-var=a={b="c d"}', "-var-file=x y", "-var=a=2"])
+
+    def test_invalid_options_are_refused(self):
+        for arguments in ("--replace", "--files image", "--timeout 0", "-target=x", "--accept-commands"):
+            with self.assertRaisesRegex(SystemExit, "2"), contextlib.redirect_stderr(io.StringIO()):
+                cli.parse(arguments.split())
+
+
+class AwsResults(unittest.TestCase):
+    def respond(self, *responses):
+        """The last response is repeated."""
+        self.aws = Aws("aws", None)
+        self.aws.call = mock.Mock(side_effect=itertools.chain(responses, itertools.repeat(responses[-1])))
+
+    def run_command(self, *responses):
+        self.respond(*responses)
+        with simulated_time():
+            return self.aws.run("i-1", "wait", {}, 100)
+
+    def test_a_delayed_result_is_awaited(self):
+        delays = [error("InvocationDoesNotExist"), *map(invocation, ("Pending", "Delayed", "InProgress"))]
+        self.assertEqual(self.run_command(SENT, *delays, invocation("Success", '{"result": {"a": 1}}')), {"a": 1})
+
+    def test_an_unregistered_agent_is_unreachable_but_other_errors_end_the_rollout(self):
+        self.assertRaises(Unreachable, self.run_command, error("InvalidInstanceId"))
+        self.assertRaises(ApiError, self.run_command, error("AccessDeniedException"))
+        self.assertRaises(ApiError, self.run_command, SENT, error("ThrottlingException"))
+
+    def test_a_command_without_a_result_is_cancelled(self):
+        for status in ("Delayed", "InProgress"):
+            self.assertRaises(Unreachable, self.run_command, SENT, invocation(status))
+            self.aws.call.assert_called_with("ssm cancel-command", CommandId="c")
+
+    def test_a_truncated_or_failed_result_is_no_success(self):
+        self.assertRaisesRegex(Failure, "truncated", self.run_command, SENT, invocation("Success", '{"result": {'))
+        self.assertRaisesRegex(Failure, "TimedOut", self.run_command, SENT, invocation("TimedOut", '{"result": {}}'))
+
+    def test_a_reverted_template_does_not_outdate_an_instance(self):
+        versions = [{"VersionNumber": number, "LaunchTemplateData": data} for number, data in zip((3, 2, 1), "aba")]
+        self.respond({"LaunchTemplateVersions": versions})
+        for version, is_outdated in (("1", False), ("2", True), ("3", False)):
+            tags = [
+                {"Key": "aws:ec2launchtemplate:id", "Value": "lt"},
+                {"Key": "aws:ec2launchtemplate:version", "Value": version},
+            ]
+            self.assertEqual(self.aws.is_outdated({"InstanceId": version, "Tags": tags}, "lt"), is_outdated)
+
+
+class NodeScript(unittest.TestCase):
+    def setUp(self):
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        paths = {name: directory / name for name, value in vars(node).items() if isinstance(value, Path)}
+        self.enterContext(mock.patch.multiple(node, execute=self.execute, **paths))
+        self.enterContext(simulated_time())
+        self.commands, self.documents = [], {}
+
+    def execute(self, *command):
+        self.commands.append(" ".join(command))
+        if command == ("vipward-configure",):
+            node.CONFIGURATION.write_text("new")
+            return CompletedProcess(command, 1, "secret", "secret\nvipward-configure: no https://host/deb?secret")
+        return CompletedProcess(command, 0, json.dumps(self.documents.get(command[1], {})), "")
+
+    def test_it_suits_run_command_and_amazon_linux(self):
+        ast.parse(NODE_SCRIPT.read_text(), feature_version=(3, 9))
+        self.assertNotIn("{{", NODE_SCRIPT.read_text())
+        self.assertLess(len(json.dumps({"error": node.printable("\U0001f600" * 50000)})), 24000)
+
+    def test_a_refused_file_is_restored(self):
+        node.CONFIGURATION.write_text("old")
+        self.documents["reload"] = {"accepted": False, "problems": ["[state] cannot be changed by a reload"]}
+        self.assertIn("'Change a setting'", node.respond("configure", {"sha256": ""})["error"])
+        self.assertEqual((node.CONFIGURATION.read_text(), self.commands[-1]), ("old", "vipward reload"))
+
+    def test_an_error_omits_the_output_of_setup_and_signatures(self):
+        self.assertEqual(node.respond("configure", {"sha256": ""}), {"error": "no https://host/deb"})
+
+    def test_sync_accepts_no_commands_and_shows_no_lines(self):
+        self.documents["sync"] = {"message": "refused", "changes": ["secret"], "command_changes": ["secret"]}
+        self.assertNotIn("secret", node.sync())
+        self.assertEqual(self.commands, ["vipward sync --yes --json"])
+
+    def test_a_node_is_admitted_only_after_its_checks_pass(self):
+        for age in (None, 60000, 0):
+            check = {"name": "site", "fatal": False, "comparative": True, "passed_ms_ago": age, "reason": None}
+            self.documents["status"] = {"node": "lb-b", "standing": "quarantined", "checks": [check]}
+            node.respond("adopt_files", {"files": "image", "seconds": 5})
+            self.assertEqual("vipward admit lb-b" in self.commands, age == 0)
+
+    def test_only_new_requests_pass_the_probe(self):
+        group = {"name": "web", "master": "lb-b", "probe": {"state": "passing", "reason": None}}
+        self.documents = {"check": {"admin": {"socket": ""}}, "status": {"standing": "ready", "groups": [group]}}
+        for increment, state in ((0, "unknown"), (1, "passing")):
+            counts = ([passed, 0] for passed in itertools.count(100, increment))
+            with mock.patch.object(node, "probe_counts", side_effect=counts):
+                self.assertEqual(node.probe("web", 5)["state"], state)
