@@ -10,13 +10,17 @@ from pathlib import Path
 
 from . import decisions, state
 from .aws import Aws
-from .decisions import Step
-from .model import Cluster, Failure, Observation
+from .decisions import Action, Step
+from .model import Cluster, Failure, Files, Observation
 from .nodes import Nodes
 from .steps import Rollout
 from .terraform import Terraform
 
 LONGEST_TIMEOUT = 36000
+FILES_NOTICES = {
+    "image": "New load balancers keep the files from their image and `setup`. Edits on the old nodes are lost.",
+    "master": "New load balancers copy the master's files, which overwrite those from their image and `setup`.",
+}
 
 
 def parse(arguments: list[str]) -> argparse.Namespace:
@@ -82,7 +86,7 @@ def roll_out(options: argparse.Namespace, terraform: Terraform, connect: Callabl
     else:
         steps = decisions.plan_update(cluster, seen)
     unfinished = [] if interrupted else [change.address for change in changes]
-    print_plan(unfinished, steps)
+    print_plan(unfinished, steps, options.files)
     if options.dry_run:
         return
     if not options.yes:
@@ -122,12 +126,14 @@ def describe(cluster: Cluster, seen: Observation, name: str) -> str:
     return f"{name} ({identity}) {', and '.join(filter(None, facts)) or 'is up to date'}"
 
 
-def print_plan(unfinished: list[str], steps: list[Step]) -> None:
+def print_plan(unfinished: list[str], steps: list[Step], files: Files | None) -> None:
     print("\nPlan:")
     for address in unfinished:
         print(f"  Finish the interrupted apply: update {address}")
     for number, step in enumerate(steps, 1):
         print(f"  {number}. {step.node}: {step.action.value}")
+    if files and any(step.action in (Action.REPLACE, Action.JOIN) for step in steps):
+        print(FILES_NOTICES[files])
     print(flush=True)
 
 

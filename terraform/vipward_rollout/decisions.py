@@ -44,6 +44,8 @@ def problem(seen: Observation, node: str) -> str | None:
         return "is not running vipward"
     if report.status.standing != "ready" and not report.is_paused:
         return f"is in the state {report.status.standing}"
+    if not report.status.votes:
+        return "does not vote yet, or has no quorum"
     return report.status.defect
 
 
@@ -284,6 +286,9 @@ def missing_voters(cluster: Cluster, seen: Observation, node: str) -> list[str]:
 
 def termination_obstacles(cluster: Cluster, seen: Observation, node: str) -> list[str]:
     reasons = missing_voters(cluster, seen, node)
+    if seen.peers_that_reach(node) and is_site_failing_elsewhere(cluster, seen, node):
+        reasons.append(f"the VIP's probe fails, and {node} may be the last good node")
+
     for group in cluster.groups:
         master = seen.master(group)
         status = seen.statuses.get(master or "")

@@ -364,7 +364,11 @@ def begin_maintenance(target: str) -> None:
 def pause() -> None:
     if daemon_status().get("standing") != "maintenance":
         PAUSED.touch()
-        require("vipward", "maintenance", "on")
+        try:
+            require("vipward", "maintenance", "on")
+        except Failed:
+            PAUSED.unlink()
+            raise
 
 
 @exclusive()

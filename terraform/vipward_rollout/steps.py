@@ -71,10 +71,10 @@ class Rollout:
                 announce(node, "terraform apply")
                 self.terraform.apply()
         except Failure as failure:
-            if not self.cluster.nodes[node].is_witness:
-                raise
-            with recovering(failure):
-                self.resume_standby()
+            if self.cluster.nodes[node].is_witness:
+                with recovering(failure):
+                    self.resume_standby()
+            raise Failure(f"{failure}\nUntil the rollout is complete, the cluster may have no standby.") from failure
 
         self.join(node, former)
 

@@ -116,7 +116,8 @@ class Deployment:
             self.process = subprocess.Popen(
                 command,
                 cwd=self.root,
-                env=self.lab.environment,
+                # A killed rollout leaves its temporary files.
+                env=self.lab.environment | {"TMPDIR": str(self.root)},
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -278,7 +278,10 @@ part_docs() {
     suite tests/alerts
 }
 
-part_terraform() { suite tests/terraform/run; }
+part_terraform() {
+    count python3 -B -m unittest discover -s tests/terraform
+    suite tests/terraform/run
+}
 
 # apply_examples [EXAMPLE...]
 apply_examples() {
@@ -422,6 +425,8 @@ acceptance() {
 part_acceptance() { acceptance; }
 
 part_acceptance-full() { acceptance --full; }
+
+part_terraform-rollout() { acceptance --rollout; }
 
 part_terraform-upgrade() { suite tests/terraform/upgrade.py; }
 

@@ -112,6 +112,12 @@ class Refusals(unittest.TestCase):
         world.machines["lb-b"].standing, world.arbiter_problem = "quarantined", "access denied"
         self.assert_refused(world, world.replace(), "cannot use the arbiter")
 
+    def test_a_running_node_is_not_terminated_while_the_site_fails(self):
+        world = with_image("new")
+        world.machines["lb-b"].standing, world.probe_state = "maintenance", "failing"
+        self.assertIn("last good node", world.replace())
+        self.assertEqual(world.targets("terminate"), [])
+
     def test_one_cluster_must_be_selected(self):
         document = World().state()
         modules = document["values"]["root_module"]["child_modules"]
