@@ -15,8 +15,16 @@
   become: true
   any_errors_fatal: true
   tasks:
+    # A node has a backup there from before the first copy until its new files work or have been restored.
+    - name: Look for an interrupted rollout
+      ansible.builtin.find: {paths: /var/cache, patterns: vipward-rollout-*.tar}
+      register: unfinished
     - name: Wait for a healthy cluster (to fix a broken one, add -e correction=true)
-      ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }} {{ wait_options | default('') }}
+      ansible.builtin.command: >-
+        vipward wait --timeout {{ wait_timeout | default('2m') }} {{ wait_options | default('') }}
+        {{ '--allow-unloaded' if resumes and '--allow-unloaded' not in wait_options | default('') else '' }}
+      vars:
+        resumes: "{{ unfinished.matched > 0 and balancer_files is defined }}"
       when: not correction | default(false) | bool
       changed_when: false
     - name: Read the status
@@ -45,7 +53,10 @@
     reload_balancer: "{{ balancer_test | default('nginx -t') }} && systemctl reload-or-restart {{ balancer | default('nginx') }}"
     # New files are reloaded, so a rejected reload must not be accepted.
     options: "{{ wait_options | default('') | replace('--allow-unloaded', '' if balancer_reload is changed else '--allow-unloaded') }}"
-    backup: /var/cache/vipward-rollout.tar
+    targets: "{{ files | combine(own_file) | sort | map('quote') | join(' ') }}"
+    backup: /var/cache/vipward-rollout-{{ targets | hash('sha256') }}.tar
+    # A reload of the load balancer also finishes the interrupted rollouts of different files.
+    finish: mv {{ backup }} /var/cache/vipward-rollout.tar {{ '&& rm -f /var/cache/vipward-rollout-*.tar' if files else '' }}
   tasks:
     - name: Install the package, which restarts the daemon
       when: vipward_package is defined
@@ -58,27 +69,53 @@
           register: package_copy
         - name: Install the deb
           ansible.builtin.apt: {deb: "{{ package_file }}"}
-          when: is_copied and ansible_facts.pkg_mgr == 'apt'
+          when: is_copied and package_file.endswith('.deb')
+        # The dnf module accepts an unsigned file only if it also ignores the signatures of its dependencies.
+        # Like apt, the test refuses an older version, which might reject vipward.toml.
         - name: Install the rpm
-          ansible.builtin.dnf: {name: "{{ package_file }}"}
-          when: is_copied and ansible_facts.pkg_mgr != 'apt'
+          ansible.builtin.shell: |
+            file={{ package_file | quote }}
+            [ "$(rpm --query --package "$file")" != "$(rpm --query vipward)" ] || exit 0
+            rpm --upgrade --test --nodeps "$file" && dnf install --assumeyes "$file"
+          when: not package_file.endswith('.deb')
+          register: rpm_installation
+          changed_when: rpm_installation.stdout | length > 0
 
     # Ansible's own backups would be beside the files, where the load balancer might include them.
+    # After an interruption, the existing backup has the last files that worked.
     - name: Save the files
-      ansible.builtin.shell: umask 077; tar -cPf {{ backup }} --ignore-failed-read {{ files | combine(own_file) | map('quote') | join(' ') }} -T /dev/null
+      ansible.builtin.shell:
+        cmd: umask 077; tar -cPf {{ backup }}.new --ignore-failed-read {{ targets }} -T /dev/null && mv {{ backup }}.new {{ backup }}
+        creates: "{{ backup }}"
       changed_when: false
 
     - name: Change the configuration, and restore it if this node fails
       block:
-        - name: Copy the files # noqa: risky-file-permissions
-          ansible.builtin.copy: {src: "{{ item.value }}", dest: "{{ item.key }}"}
+        - name: Find symbolic links, which a copy replaces with new files
+          ansible.builtin.stat: {path: "{{ item.key }}", get_checksum: false}
+          loop: "{{ files | dict2items }}"
+          register: existing
+        - name: Create the new files with the modes of their sources
+          ansible.builtin.copy:
+            src: "{{ item.item.value }}"
+            dest: "{{ item.item.key }}"
+            mode: preserve
+            force: "{{ item.stat.islnk | default(false) }}"
+          loop: "{{ existing.results }}"
+          loop_control: {label: "{{ item.item.key }}"}
+          register: creations
+        # A file keeps its mode, unless every user could write it.
+        - name: Copy the files
+          ansible.builtin.copy: {src: "{{ item.value }}", dest: "{{ item.key }}", mode: o-w}
           loop: "{{ files | combine(own_file) | dict2items }}"
           register: copies
         - name: Test and reload the load balancer # noqa: command-instead-of-shell
           ansible.builtin.shell: "{{ reload_balancer }}"
           when:
             - files | length > 0
-            - correction | default(false) | bool or copies.results | select('changed') | selectattr('item.key', 'in', files) | list | length > 0
+            - >-
+              correction | default(false) | bool or unfinished.matched > 0 or creations is changed
+              or copies.results | select('changed') | selectattr('item.key', 'in', files) | list | length > 0
           changed_when: true
           register: balancer_reload
         # An interrupted run may have copied the file without reloading it.
@@ -111,7 +148,7 @@
           changed_when: false
       rescue:
         - name: Restore the files # noqa: command-instead-of-module
-          ansible.builtin.shell: tar -tPf {{ backup }} && rm -f {{ files | map('quote') | join(' ') }} && tar -xPf {{ backup }}
+          ansible.builtin.shell: tar -tPf {{ backup }} && rm -f {{ files | map('quote') | join(' ') }} && tar -xPf {{ backup }} && {{ finish }}
           changed_when: true
         - name: Reload the restored files # noqa: command-instead-of-shell
           ansible.builtin.shell: "{{ item }}"
@@ -119,6 +156,10 @@
           changed_when: true
         - name: Stop the rollout
           ansible.builtin.fail: {msg: "The rollout failed on {{ inventory_hostname }}, whose files have been restored."}
+
+    - name: Record that this node is finished
+      ansible.builtin.shell: set -e; {{ finish }}
+      changed_when: false
 
 - name: Confirm a correction
   hosts: vipward

@@ -9,9 +9,10 @@ from typing import Any
 # The other tests in this directory import this module before the harness.
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from harness.cluster import BALANCERS, InstalledCluster  # noqa: E402
-from harness.commands import TARGET, run  # noqa: E402
+from harness.commands import run  # noqa: E402
 from harness.containers import Container  # noqa: E402
 from harness.network import add_namespace, delete_namespace, ip, plug  # noqa: E402
+from harness.packages import find_package as find_package  # noqa: E402
 from harness.waiting import wait  # noqa: E402
 
 NODES = {"lb-a": "10.0.1.10", "lb-b": "10.0.2.10", "witness": "10.0.3.10"}
@@ -102,10 +103,3 @@ class Cluster(InstalledCluster[Container]):
     def disconnect(self) -> None:
         for space in [self.space, *(f"{self.space}-{name}" for name in NODES)]:
             delete_namespace(space)
-
-
-def find_package() -> Path:
-    architecture = run("dpkg", "--print-architecture").strip()
-    return next((TARGET / "package").glob(f"vipward_*_{architecture}.deb"), None) or sys.exit(
-        "no package found: run package/build first"
-    )

@@ -25,6 +25,7 @@ from harness.cluster import BALANCERS, with_timing
 from harness.commands import REPOSITORY, run
 from harness.containers import prepare_debian
 from harness.network import fetch, inside, ip
+from harness.packages import repackage
 from harness.runner import judged, summarize
 from harness.waiting import require, wait
 from rollout import Operator, changed_nodes, request
@@ -42,6 +43,9 @@ addresses = [{{ kind = "route", destination = "{ADDED_VIP}/32", route_tables = [
 seamless  = true
 """
 FAILING_CHECK = '\n[[checks]]\nname = "closed"\ntcp = "127.0.0.1:9"\nfatal = true\n'
+ADDED_NODE = '\n[[nodes]]\nname = "added"\nrole = "witness"\nlinks = ["10.0.4.10:7400"]\n'
+# A mock of an older release, which rejects the installed file and accepts the new one.
+OLDER_PROGRAM = '#!/bin/sh\n[ "$*" != check ] && exec /usr/bin/vipward "$@"\n'
 
 
 class RoutedCluster(Cluster):
@@ -130,6 +134,15 @@ def dry_run(deployment: Deployment, may_lose: float = 0) -> None:
     require(deployment.operator.snapshot() == before, "--check changed a node")
 
 
+def unlisted_host(deployment: Deployment) -> None:
+    before = deployment.operator.snapshot()
+    text = deployment.configuration.read_text().replace(NODES["witness"], "10.0.3.99")
+    path = deployment.operator.write("unlisted.toml", text)
+    output = deployment.play("-e", f"vipward_config={path}", succeeds=False, may_lose=math.inf)
+    require("an address of witness" in output, f"the error does not name the cause:\n{output}")
+    require(deployment.operator.snapshot() == before, "a node changed")
+
+
 def installation(deployment: Deployment) -> None:
     # No node has the VIP yet.
     dry_run(deployment, may_lose=math.inf)
@@ -182,6 +195,32 @@ def invalid_file(deployment: Deployment) -> None:
     require(deployment.operator.snapshot() == before, "a node changed")
 
 
+def refusal(deployment: Deployment, addition: str, reason: str, package: Path | None = None) -> None:
+    before = deployment.operator.snapshot()
+    variable = f"vipward_package={package or deployment.operator.build_newer_package()}"
+    for arguments in (["--check"], []):
+        output = rejected(deployment, addition, "-e", variable, *arguments)
+        require(re.search(f"fatal: .*{re.escape(reason)}", output), f"the error lacks {reason!r}:\n{output}")
+    require(deployment.operator.snapshot() == before, "a node changed")
+
+
+def unusable_rollback(deployment: Deployment) -> None:
+    package = repackage(deployment.operator.directory / "older.deb", "~1", OLDER_PROGRAM)
+    refusal(deployment, "", "current vipward.toml", package)
+
+
+def rollback(deployment: Deployment) -> None:
+    boots = deployment.boots()
+    deployment.variables["vipward_package"] = str(find_package().resolve())
+    dry_run(deployment)
+    deployment.play()
+
+    require(not deployment.boots() & boots, "a daemon was not restarted")
+    for name in NODES:
+        require("+1" not in deployment.cluster.shell(name, "dpkg-query --show vipward"), f"{name} has the new package")
+    deployment.require_no_page()
+
+
 def foreign_key(deployment: Deployment) -> None:
     before = deployment.operator.snapshot()
     key = deployment.operator.write("other.key", deployment.cluster.shell("lb-a", "vipward keygen"))
@@ -219,29 +258,36 @@ def failing_node(deployment: Deployment) -> None:
 
 
 TESTS: dict[str, Callable[[Deployment], None]] = {
+    "a host that the file does not list stops the installation": unlisted_host,
     "the role installs three nodes, but not with --check": installation,
     "a second run changes nothing": second_run,
     "a VIP and a key are added by reload, but not with --check": added_vip,
     "an invalid file changes no node, even with a newer package": invalid_file,
     "a different cluster's key changes no node": foreign_key,
+    "a setting that requires a restart is refused, also with --check": lambda deployment: refusal(
+        deployment, '\n[admin]\nlisten = "127.0.0.1:7402"\n', "[admin] cannot be changed"
+    ),
+    "a new node is refused, also with --check": lambda deployment: refusal(deployment, ADDED_NODE, "nodes[added]"),
+    "a package that rejects the installed file is refused, also with --check": unusable_rollback,
     "a package and a drop-in are upgraded without a page": upgrade,
+    "the package is rolled back without a page, but not with --check": rollback,
     "a file that breaks the standby is restored, and reaches no other node": failing_node,
 }
 
 
-def main() -> int:
+def run_tests(cluster_name: str, tests: dict[str, Callable[[Deployment], None]], *packages: str) -> int:
     prepare_debian()
     with tempfile.TemporaryDirectory(prefix="vipward-role-") as directory, contextlib.ExitStack() as stack:
-        cluster = RoutedCluster("role", directory)
+        cluster = RoutedCluster(cluster_name, directory)
         stack.callback(cluster.remove)
-        cluster.install("openssh-server", "python3-apt", "nftables", with_vipward=False)
+        cluster.install("openssh-server", "nftables", *packages, with_vipward=False)
 
         unpacked = cluster.machines["lb-a"].root / "srv"
         run("dpkg-deb", "--extract", find_package(), unpacked)
         stack.enter_context(cluster.cloud(unpacked / "usr/bin/vipward"))
 
         deployment = Deployment(cluster, Path(directory))
-        for name, test in TESTS.items():
+        for name, test in tests.items():
             try:
                 test(deployment)
                 judged(name)
@@ -251,4 +297,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_tests("role", TESTS, "python3-apt"))

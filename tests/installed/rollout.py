@@ -10,7 +10,9 @@ import contextlib
 import http.client
 import json
 import math
+import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -19,11 +21,13 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import NODES, VIP, Cluster, find_package
+from cluster import NODES, VIP, Cluster
 from harness.cluster import BALANCERS, CONFIG
 from harness.commands import REPOSITORY, run
 from harness.containers import prepare_debian
+from harness.control_node import ControlNode
 from harness.network import inside
+from harness.packages import repackage
 from harness.runner import judged, summarize
 from harness.waiting import require, wait
 
@@ -48,23 +52,17 @@ def request(space: str, vip: str) -> str:
             return repr(error)
 
 
-class Operator:
+class Operator(ControlNode):
     """Runs Ansible from the client's machine."""
 
     def __init__(self, cluster: Cluster, directory: Path, vip: str = VIP) -> None:
-        self.cluster, self.directory, self.vip = cluster, directory, vip
-        key = directory / "key"
-        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
-        for name in NODES:
-            cluster.shell(
-                name, f"mkdir -p /root/.ssh; echo '{key.with_suffix('.pub').read_text()}' >/root/.ssh/authorized_keys"
-            )
-        hosts = "".join(f"{name} ansible_host={ip} ansible_ssh_private_key_file={key}\n" for name, ip in NODES.items())
-        self.inventory = self.write("inventory", f"[vipward]\n{hosts}")
+        super().__init__(directory)
+        self.cluster, self.vip = cluster, vip
+        self.manage(cluster.machines, NODES)
 
-    def write(self, name: str, text: str) -> str:
-        (self.directory / name).write_text(text)
-        return str(self.directory / name)
+    def command(self, playbook: str, variables: Mapping[str, object], *arguments: str) -> list[str]:
+        prefix = ["ip", "netns", "exec", self.cluster.space, *self.playbook_command()]
+        return [*prefix, "-e", json.dumps(variables), *arguments, playbook]
 
     def roll_out(self, variables: dict[str, object], *, succeeds: bool, may_lose: float = 0) -> list[str]:
         """Returns the nodes that the playbook has reached, in order."""
@@ -80,19 +78,7 @@ class Operator:
         may_lose: float = 0,
     ) -> str:
         """Runs a playbook while a client sends requests, and returns its output."""
-        options = f"-o UserKnownHostsFile={self.directory}/hosts -o StrictHostKeyChecking=accept-new -o ControlMaster=auto -o ControlPersist=10"
-        command = [
-            "ip",
-            "netns",
-            "exec",
-            self.cluster.space,
-            "env",
-            f"ANSIBLE_SSH_ARGS={options}",
-            f"ANSIBLE_SSH_CONTROL_PATH_DIR={self.directory}",
-            "ANSIBLE_PIPELINING=1",
-            "LC_ALL=C.UTF-8",
-        ]
-        command += ["ansible-playbook", "-i", self.inventory, "-e", json.dumps(variables), *arguments, playbook]
+        command = self.command(playbook, variables, *arguments)
         answers = []
         with ThreadPoolExecutor() as pool:
             running = pool.submit(
@@ -112,18 +98,13 @@ class Operator:
         return done.stdout + done.stderr
 
     def build_newer_package(self) -> str:
-        unpacked, package = self.directory / "unpacked", self.directory / "newer.deb"
-        if not package.exists():
-            run("dpkg-deb", "-R", find_package(), unpacked)
-            run("sed", "-i", "s/^Version: .*/&+1/", unpacked / "DEBIAN/control")
-            run("dpkg-deb", "-Zzstd", "-z1", "-b", unpacked, package)
-        return str(package)
+        return str(repackage(self.directory / "newer.deb", "+1"))
 
     def snapshot(self) -> list[str]:
         """The files, processes and reloads of each node."""
         script = """set +e
             find /etc/vipward /etc/nginx /etc/systemd/system -type f -exec sha256sum {} + | sort
-            ls /var/cache/*.deb
+            ls -d /var/cache/*.deb /var/cache/*.rpm /var/cache/vipward-inspection.*
             dpkg-query --show vipward
             systemctl show --property MainPID vipward
             pgrep nginx
@@ -212,6 +193,59 @@ def no_change(operator: Operator) -> None:
     require(operator.snapshot() == before, "--check changed a node")
 
 
+def file_modes(operator: Operator) -> None:
+    source_modes = {"new": 0o600, "public": 0o666, "existing": 0o644, "link": 0o600, "vaulted": 0o644}
+    files = {}
+    for name, mode in source_modes.items():
+        files[f"/etc/nginx/{name}.key"] = operator.write(name, "secret")
+        (operator.directory / name).chmod(mode)
+    password = f"--vault-password-file={operator.write('password', 'test')}"
+    run("env", "LC_ALL=C.UTF-8", "ansible-vault", "encrypt", password, operator.directory / "vaulted")
+    (operator.directory / "vaulted").chmod(source_modes["vaulted"])
+
+    for name in BALANCERS:
+        operator.cluster.shell(name, "install -m 640 /dev/null existing.key; ln -s existing.key link.key")
+    operator.play(PLAYBOOK, {"balancer_files": files}, password)
+
+    for name in BALANCERS:
+        modes = operator.cluster.shell(name, f"stat -c %a {' '.join(files)}").split()
+        require(modes == ["600", "664", "640", "600", "600"], f"{name} has {dict(zip(files, modes))}")
+
+
+def interrupt(operator: Operator, standby: str, files: dict[str, str]) -> None:
+    """Kills a rollout between the standby's copy and its reload."""
+    flag = operator.cluster.machines[standby].root / "srv/copied"
+    pause = "touch /srv/copied; while [ -e /srv/copied ]; do sleep 0.1; done; false"
+    command = operator.command(PLAYBOOK, {"balancer_files": files, "balancer_test": pause})
+    null = subprocess.DEVNULL
+    with subprocess.Popen(command, stdin=null, stdout=null, stderr=null, start_new_session=True) as playbook:
+        try:
+            wait("the copy", flag.exists, 120)
+        finally:
+            os.killpg(playbook.pid, signal.SIGKILL)
+    flag.unlink()
+
+
+def interrupted_reload(operator: Operator, path: str, text: str) -> None:
+    _, standby = operator.cluster.settle()
+    workers = set(operator.cluster.shell(standby, "pgrep nginx").split())
+    files = {path: operator.write("interrupted", text)}
+    interrupt(operator, standby, files)
+
+    operator.roll_out({"balancer_files": files}, succeeds=True)
+    require(set(operator.cluster.shell(standby, "pgrep nginx").split()) - workers, "nginx was not reloaded")
+
+
+def interrupted_mistake(operator: Operator) -> None:
+    _, standby = operator.cluster.settle()
+    before = operator.cluster.shell(standby, f"cat {SITE}")
+    files = {SITE: operator.write("site", "mistake;\n")}
+    interrupt(operator, standby, files)
+
+    operator.roll_out({"balancer_files": files}, succeeds=False)
+    require(operator.cluster.shell(standby, f"cat {SITE}") == before, "the last working site was not restored")
+
+
 def newer_package(operator: Operator) -> None:
     cluster, package = operator.cluster, operator.build_newer_package()
     master, standby = cluster.settle()
@@ -242,6 +276,14 @@ TESTS: dict[str, Callable[[Operator], None]] = {
     "an intended maintenance page is rolled out and removed": maintenance_page,
     "a broken cluster accepts a correction, but only one that works": correction,
     "a site with a syntax error stops at the standby": lambda operator: broken_site(operator, "mistake;\n"),
+    "no file becomes more readable than its source or its predecessor": file_modes,
+    "a second run loads a certificate after an interruption": lambda operator: interrupted_reload(
+        operator, "/etc/nginx/shop.crt", "renewed"
+    ),
+    "a second run loads a compared file after an interruption": lambda operator: interrupted_reload(
+        operator, SITE, WORKING_SITE + "server { listen 127.0.0.1:8081; }\n"
+    ),
+    "a second run restores the site from before an interrupted mistake": interrupted_mistake,
     "vipward.toml is rolled out, unless it is invalid": own_configuration,
     "unchanged files and --check reload nothing": no_change,
     "a package is upgraded without a page": newer_package,

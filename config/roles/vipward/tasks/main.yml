@@ -1,3 +1,7 @@
+# `vipward wait` requires the load balancer to have loaded the files that earlier roles have changed.
+- name: Run the pending handlers
+  ansible.builtin.meta: flush_handlers
+
 - name: Deploy vipward, and stop on all nodes if one fails
   any_errors_fatal: true
   vars:
@@ -18,18 +22,12 @@
     - name: Validate the cluster key
       ansible.builtin.import_tasks: key.yml
 
-    - name: Install the software on new nodes
-      ansible.builtin.include_tasks: software.yml
-      when: not vipward_was_installed
+    - name: Validate the package and vipward.toml
+      ansible.builtin.import_tasks: validate_package.yml
 
-    # The copy module would validate only after an upgrade, and never with --check.
-    - name: Validate vipward.toml
-      ansible.builtin.shell:
-        cmd: file=$(mktemp --suffix=-vipward.toml) && trap 'rm "$file"' EXIT && cat >"$file" && vipward check --config "$file"
-        stdin: "{{ lookup('ansible.builtin.file', vipward_config) }}"
-      when: vipward_was_installed or not ansible_check_mode
-      check_mode: false
-      changed_when: false
+    - name: Validate the changes to running nodes
+      ansible.builtin.import_tasks: validate_reload.yml
+      when: vipward_was_running
 
     - name: Prepare the nodes whose daemon is not running
       ansible.builtin.include_tasks: "{{ vipward_step }}"
@@ -46,8 +44,12 @@
         daemon_reload: "{{ not vipward_was_running }}"
       when: vipward_was_installed or not ansible_check_mode
 
-    - name: Wait for a healthy cluster
+    - name: Wait for a healthy cluster, unless --check has left a daemon stopped
       ansible.builtin.command: vipward wait {{ vipward_wait_options }}
+      vars:
+        vipward_states: "{{ ansible_play_batch | map('extract', hostvars) | map(attribute='vipward_unit.status.ActiveState', default='active') | list }}"
+      when: not ansible_check_mode or vipward_states | unique | list == ['active']
+      check_mode: false
       changed_when: false
 
     # All restarts precede the first reload, because a node that restarts during a rollout can be quarantined.

@@ -3,26 +3,22 @@
   ansible.builtin.copy: {src: "{{ vipward_package }}", dest: /var/cache/, mode: "0644"}
   register: vipward_package_copy
 
-- name: Install the package, unless --check has skipped the copy
-  when: not (ansible_check_mode and vipward_package_copy is changed)
-  block:
-    - name: Require a deb of vipward
-      ansible.builtin.command: dpkg-deb --field /var/cache/{{ vipward_package | basename | quote }} Package
-      when: vipward_package.endswith('.deb')
-      register: vipward_deb_name
-      failed_when: vipward_deb_name.stdout != 'vipward'
-      check_mode: false
-      changed_when: false
-    - name: Install the deb
-      ansible.builtin.apt: {deb: "/var/cache/{{ vipward_package | basename }}"}
-      when: vipward_package.endswith('.deb')
-      register: vipward_deb
-    - name: Install the rpm
-      ansible.builtin.dnf: {name: "/var/cache/{{ vipward_package | basename }}"}
-      when: not vipward_package.endswith('.deb')
-      register: vipward_rpm
+- name: Install the deb, unless --check has skipped the copy
+  ansible.builtin.apt: {deb: "/var/cache/{{ vipward_package | basename }}", allow_downgrade: true}
+  when: vipward_package.endswith('.deb') and not (ansible_check_mode and vipward_package_copy is changed)
+  register: vipward_deb
 
-- name: Wait for the upgraded daemon
+# The dnf module accepts an unsigned file only if it also ignores the signatures of its dependencies.
+# With --check, the task only reports the change.
+- name: Install the rpm
+  ansible.builtin.command:
+    argv: "{{ ['true'] if ansible_check_mode else ['dnf', 'install', '--assumeyes', '/var/cache/' ~ vipward_package | basename] }}"
+  when: not vipward_package.endswith('.deb') and not vipward_inspected.is_installed
+  register: vipward_rpm
+  check_mode: false
+  changed_when: true
+
+- name: Wait for the package's daemon
   ansible.builtin.command: vipward wait {{ vipward_wait_options }}
   when: vipward_was_running and (vipward_deb is changed or vipward_rpm is changed)
   changed_when: false

@@ -1,3 +1,6 @@
+# The output of files/inspect-package, which tasks/validate_package.yml runs.
+vipward_inspected: "{{ vipward_inspection.stdout | from_json }}"
+
 # These are evaluated when they are used, after tasks/lvs.yml has read the configuration and the node's addresses.
 vipward_settings: "{{ vipward_shown.stdout | default('{}') | from_json }}"
 vipward_node_names: "{{ vipward_settings.nodes | map(attribute='name') | list }}"
