@@ -163,7 +163,7 @@ tests:
           - exp_labels: {job: vipward, instance: web-a, severity: ticket}
             exp_annotations:
               summary: "Prometheus cannot scrape web-a; run `systemctl status vipward` there, and `sudo vipward status` on a different node"
-              runbook_url: "http://web-b/runbook#the-daemon-is-not-running"
+              runbook_url: "http://web-b/runbook#prometheus-cannot-scrape-a-node"
 
   - name: two nodes of one cluster are master
     interval: 15s
@@ -182,14 +182,14 @@ tests:
               summary: "web-prod: split brain: 2 nodes are master of group web; compare [[nodes]] in their configuration files"
               runbook_url: "http://web-a/runbook#two-nodes-are-master-split-brain"
 
-  - name: alarms, with their names
+  - name: alarms that no other alert covers, with their names
     interval: 15s
     input_series:
       - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x80'}
       - {series: 'vipward_info{job="vipward",instance="web-b",cluster="web-prod",node="lb-b",version="1"}', values: '1x80'}
       - {series: 'vipward_alarms{job="vipward",instance="web-a",severity="page"}', values: '1x80'}
       - {series: 'vipward_alarm{job="vipward",instance="web-a",name="claim-failing"}', values: '1x80'}
-      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="preflight"}', values: '0x80'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="preflight"}', values: '1x80'}
       - {series: 'vipward_alarms{job="vipward",instance="web-b",severity="ticket"}', values: '1x80'}
       - {series: 'vipward_alarm{job="vipward",instance="web-b",name="preflight"}', values: '1x80'}
     alert_rule_test:
@@ -200,7 +200,7 @@ tests:
           - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, severity: page}
             exp_annotations:
               summary: "web-prod: lb-a has an urgent alarm (claim-failing); run `sudo vipward status` there"
-              runbook_url: "http://web-a/runbook#alarms"
+              runbook_url: "http://web-a/runbook#claim-failing"
       - eval_time: 15m
         alertname: VipwardTicketAlarm
         exp_alerts:
@@ -226,14 +226,14 @@ tests:
           - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, severity: ticket}
             exp_annotations:
               summary: "web-prod: Prometheus cannot scrape web-a; run `systemctl status vipward` there, and `sudo vipward status` on a different node"
-              runbook_url: "http://mail-a/runbook#the-daemon-is-not-running"
+              runbook_url: "http://mail-a/runbook#prometheus-cannot-scrape-a-node"
       - eval_time: 15m
         alertname: VipwardUnwatched
         exp_alerts:
           - exp_labels: {job: vipward, cluster: web-prod, severity: page}
             exp_annotations:
               summary: "web-prod: no daemon can be scraped, so an outage would raise no alert; run `sudo vipward status` on any node"
-              runbook_url: "http://mail-a/runbook#the-daemon-is-not-running"
+              runbook_url: "http://mail-a/runbook#prometheus-cannot-scrape-a-node"
 
   - name: nothing was ever scraped
     interval: 15s
@@ -245,7 +245,7 @@ tests:
           - exp_labels: {severity: page}
             exp_annotations:
               summary: "No vipward daemon can be scraped, so an outage would raise no alert; run `sudo vipward status` on any node"
-              runbook_url: "http://localhost:7401/runbook#the-daemon-is-not-running"
+              runbook_url: "http://localhost:7401/runbook#prometheus-cannot-scrape-a-node"
 
   - name: a stranger sends messages, and the cloud denies calls
     interval: 15s
@@ -350,3 +350,52 @@ tests:
               summary: "web-prod: a hook or webhook is failing on lb-a; run `sudo vipward status` there"
               runbook_url: "http://web-a/runbook#hook-failed"
       - {eval_time: 12m, alertname: VipwardHookFailed, exp_alerts: []}
+
+  - name: a lost standby pages once, and a later conflict over the VIP pages again
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x60'}
+      - {series: 'vipward_verdict{job="vipward",instance="web-a",group="web",level="at-risk"}', values: '0x7 1x52'}
+      - {series: 'vipward_alarms{job="vipward",instance="web-a",severity="page"}', values: '0x7 1x31 2x20'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="no-standby"}', values: '0x7 1x52'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="address-fight"}', values: '0x39 1x20'}
+    alert_rule_test:
+      - {eval_time: 2m45s, alertname: VipwardAtRisk, exp_alerts: []}
+      - eval_time: 3m
+        alertname: VipwardAtRisk
+        exp_alerts:
+          - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
+            exp_annotations:
+              summary: "web-prod: the next failure may cause an outage of group web; run `sudo vipward status` on any node"
+              runbook_url: "http://web-a/runbook#status-at-risk"
+      - {eval_time: 3m, alertname: VipwardPageAlarm, exp_alerts: []}
+      - {eval_time: 9m, alertname: VipwardPageAlarm, exp_alerts: []}
+      - eval_time: 11m
+        alertname: VipwardPageAlarm
+        exp_alerts:
+          - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, severity: page}
+            exp_annotations:
+              summary: "web-prod: lb-a has an urgent alarm (address-fight, no-standby); run `sudo vipward status` there"
+              runbook_url: "http://web-a/runbook#address-fight"
+
+  - name: a new node that is a stranger for eight minutes opens no ticket
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x80'}
+      - {series: 'vipward_messages_rejected_total{job="vipward",instance="web-a",reason="stranger"}', values: '0+75x32 2400x48'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: VipwardMessagesRefused, exp_alerts: []}
+      - {eval_time: 12m, alertname: VipwardMessagesRefused, exp_alerts: []}
+
+  - name: probation after a long maintenance does not page
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x60'}
+      - {series: 'vipward_verdict{job="vipward",instance="web-a",group="web",level="at-risk"}', values: '1x42 0x17'}
+      - {series: 'vipward_role{job="vipward",instance="web-a",group="web",role="master"}', values: '1x60'}
+      - {series: 'vipward_standby_able{job="vipward",instance="web-a",group="web"}', values: '0x42 1x17'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="no-standby"}', values: '1x42 0x17'}
+      - {series: 'vipward_alarms{job="vipward",instance="web-a",severity="page"}', values: '0x39 1x2 0x17'}
+    alert_rule_test:
+      - {eval_time: 10m30s, alertname: VipwardAtRisk, exp_alerts: []}
+      - {eval_time: 11m, alertname: VipwardAtRisk, exp_alerts: []}

@@ -21,11 +21,16 @@ groups:
           summary: "{{ $labels.cluster }}: clients of group {{ $labels.group }} are not served; run `sudo vipward status` on any node"
           runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-down'
 
+      # Fires after one minute if an alarm pages, and otherwise after two, which allows a standby to restart.
       # Suppressed during planned maintenance, when the master's no-standby alarm does not page.
       - alert: VipwardAtRisk
         expr: |
           max by (job, cluster, group) (
-            (vipward_verdict{level="at-risk"} == 1) * on (job, instance) group_left (cluster) vipward_info
+            (
+              vipward_verdict{level="at-risk"} == 1 and vipward_verdict{level="at-risk"} offset 1m == 1
+              or
+              vipward_verdict{level="at-risk"} == 1 and on (job, instance) vipward_alarms{severity="page"} > 0
+            ) * on (job, instance) group_left (cluster) vipward_info
           )
           unless on (job, cluster, group) (
             (
@@ -35,8 +40,7 @@ groups:
               and on (job, instance) vipward_alarms{severity="page"} == 0
             ) * on (job, instance) group_left (cluster) vipward_info
           )
-        # The delay allows a standby to restart.
-        for: 2m
+        for: 1m
         labels:
           severity: page
         annotations:
@@ -97,17 +101,25 @@ groups:
           summary: "{{ $labels.cluster }}: split brain: {{ $value }} nodes are master of group {{ $labels.group }}; compare [[nodes]] in their configuration files"
           runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#two-nodes-are-master-split-brain'
 
-      # VipwardCutOff and VipwardRefused cover nodes without quorum.
+      # A group's status does not show the four named alarms. The others page only if the rules above have not done so
+      # within two minutes. VipwardCutOff and VipwardRefused cover nodes without quorum.
       - alert: VipwardPageAlarm
         expr: |
-          vipward_alarms{severity="page"} * on (job, instance) group_left (cluster, node) vipward_info > 0
+          (
+            vipward_alarms{severity="page"} * on (job, instance) group_left (cluster, node) vipward_info > 0
+            and on (job, instance) vipward_alarm{name=~"address-conflict|address-fight|declining|instance-event"} == 1
+            or
+            vipward_alarms{severity="page"} * on (job, instance) group_left (cluster, node) vipward_info > 0
+            and on (job, instance) vipward_alarms{severity="page"} offset 1m > 0
+            unless on (job, cluster) ALERTS{alertname=~"VipwardDown|VipwardAtRisk|VipwardNoMaster", alertstate="firing"}
+          )
           unless on (job, instance) vipward_verdict{level=~"cut-off|refused"} == 1
         for: 1m
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} has an urgent alarm ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q} == 1` $labels.job $labels.instance) }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there"
-          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#alarms'
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has an urgent alarm ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q,name=~%q} == 1` $labels.job $labels.instance `address-(conflict|fight)|claim-failing|declining|instance-event|lvs-too-few|no-(candidate|majority|standby)|not-serving|vip-unreachable`) | sortByLabel `name` }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there"
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook{{ with query (printf `vipward_alarm{job=%q,instance=%q,name=~%q} == 1` $labels.job $labels.instance `address-(conflict|fight)|claim-failing|declining|instance-event|lvs-too-few|no-(candidate|majority|standby)|not-serving|vip-unreachable`) | sortByLabel `name` }}#{{ . | first | label `name` }}{{ else }}#alarms{{ end }}'
 
       # Earlier than VipwardTicketAlarm, because the node's other notifications may be lost.
       - alert: VipwardHookFailed
@@ -145,7 +157,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Prometheus cannot scrape {{ $labels.instance }}; run `systemctl status vipward` there, and `sudo vipward status` on a different node"
-          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-daemon-is-not-running'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#prometheus-cannot-scrape-a-node'
 
       # The second condition covers a day without any successful scrape.
       - alert: VipwardUnwatched
@@ -160,13 +172,18 @@ groups:
           severity: page
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: no daemon{{ else }}No vipward daemon{{ end }} can be scraped, so an outage would raise no alert; run `sudo vipward status` on any node"
-          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-daemon-is-not-running'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#prometheus-cannot-scrape-a-node'
 
       # The alarm `refused` covers known peers. It suppresses this alert until its rejections have left the window.
+      # A new node is a stranger until its peers have reloaded, so strangers are reported only after ten minutes.
       - alert: VipwardMessagesRefused
         expr: |
           sum by (job, instance, reason) (
-            increase(vipward_messages_rejected_total{reason=~"bad-mac|stranger|tls|version|wrong-cluster"}[5m])
+            increase(vipward_messages_rejected_total{reason=~"bad-mac|tls|version|wrong-cluster"}[5m])
+            or
+            increase(vipward_messages_rejected_total{reason="stranger"}[5m])
+            and increase(vipward_messages_rejected_total{reason="stranger"}[1m]) > 0
+            and increase(vipward_messages_rejected_total{reason="stranger"}[5m] offset 10m) > 0
           ) * on (job, instance) group_left (cluster, node) vipward_info > 10
           unless on (job, instance) max_over_time(vipward_alarm{name="refused"}[6m]) == 1
         for: 1m
