@@ -11,6 +11,8 @@ class ControlNode:
     def __init__(self, directory: Path) -> None:
         self.directory, self.key = directory, directory / "key"
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.key)
+        # The default polling would take CPU time from the cluster.
+        self.write("ansible.cfg", "[defaults]\ninternal_poll_interval = 0.02\n")
 
     def write(self, name: str, text: str) -> str:
         path = self.directory / name
@@ -32,6 +34,7 @@ class ControlNode:
             f"ANSIBLE_SSH_ARGS={known_hosts} -o ControlMaster=auto -o ControlPersist=10",
             f"ANSIBLE_SSH_CONTROL_PATH_DIR={self.directory}",
             "ANSIBLE_PIPELINING=1",
+            f"ANSIBLE_CONFIG={self.directory}/ansible.cfg",
             "LC_ALL=C.UTF-8",
             "ansible-playbook",
             f"--inventory={self.directory}/inventory",

@@ -16,10 +16,14 @@ CONFIG = "/etc/vipward/vipward.toml"
 REQUEST_INTERVAL = 0.05
 
 
+def blocks(page: str, language: str) -> list[str]:
+    return re.findall(rf"```{language}\n(.*?) *```", (REPOSITORY / page).read_text(encoding="utf-8"), re.S)
+
+
 def commands(page: str) -> list[tuple[str, str]]:
     """Each command of a page's shell blocks, with the place that its comment names, if any."""
-    blocks = re.findall(r"```sh\n(.*?) *```", (REPOSITORY / page).read_text(encoding="utf-8"), re.S)
-    lines = [line.partition("# on ") for block in blocks for line in block.splitlines()]
+    script = "".join(blocks(page, "sh")).replace("\\\n", "")
+    lines = [line.partition("# on ") for line in script.splitlines()]
     return [(command.strip(), place) for command, _, place in lines]
 
 

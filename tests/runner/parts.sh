@@ -95,6 +95,10 @@ need_arm_tools() {
 
 need_acceptance_tools() { need_package_tools && need ssh openssh-client && need nft nftables; }
 
+need_procedure_tools() {
+    need_acceptance_tools && need ansible-playbook ansible-core && need chromium chromium && need chromedriver chromium-driver
+}
+
 need_lint_tools() { need_cargo_deny && need_actionlint && need shellcheck shellcheck && python_tools; }
 
 # Continues after an error, and fails at the end.
@@ -384,7 +388,7 @@ part_sync() {
 }
 
 part_procedures() {
-    need_package_tools || { skip "the procedures" "required tools are missing (see above)"; return; }
+    need_procedure_tools || { skip "the procedures" "required tools are missing (see above)"; return; }
     prepared package/test || return 0
     build_program
     count python3 tests/procedures
@@ -411,6 +415,7 @@ part_rollout() {
     prepared package/test || return 0
     count tests/installed/rollout.py
     count tests/installed/role.py
+    count tests/installed/role_rpm.py
     build_program
     count tests/installed/role_lvs.py
 }
