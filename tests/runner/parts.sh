@@ -444,7 +444,8 @@ part_lab-alone() { suite tests/lab/run --alone only --directory "$logs/lab-alone
 part_lvs() {
     prepared tests/lvs/run || return 0
     build_program
-    count tests/lvs/run "director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes"
+    count tests/lvs/run "director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes" \
+        "non-local address"
     count tests/lvs/run nftables "first command serves"
 }
 

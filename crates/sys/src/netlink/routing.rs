@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures_util::TryStreamExt as _;
+use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::LinkAttribute;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
 use rtnetlink::RouteMessageBuilder;
@@ -66,10 +67,10 @@ impl Netlink {
             IpAddr::V4(_) => route().build(),
             IpAddr::V6(_) => RouteMessageBuilder::<Ipv6Addr>::new().build(),
         };
-        let routes: Vec<_> =
-            self.execute(self.handle.route().get(query).execute().try_collect()).await?;
+        let messages = self.dump(RouteNetlinkMessage::GetRoute(query)).await?;
 
-        Ok(routes.iter().any(|route| {
+        Ok(messages.iter().any(|message| {
+            let RouteNetlinkMessage::NewRoute(route) = message else { return false };
             route.header.kind == RouteType::Local
                 && u32::from(route.header.table) != super::mesh::LOCAL_TABLE
         }))
@@ -138,6 +139,22 @@ mod tests {
             for (address, expected) in [("10.0.1.50", true), ("10.0.1.51", false), ("::1", true)] {
                 let is_local = netlink.is_local(address.parse().unwrap()).await.unwrap();
                 assert_eq!(is_local, expected, "{address}");
+            }
+        });
+    }
+
+    #[test]
+    fn only_a_local_route_outside_the_local_table_is_policy_routing() {
+        isolated(None, async {
+            ip("link set lo up");
+            let netlink = Netlink::open().unwrap();
+
+            for (family, address) in [("-4", "198.18.0.1"), ("-6", "2001:db8::1")] {
+                let address = address.parse().unwrap();
+                assert!(!netlink.has_policy_local_route(address).await.unwrap());
+
+                ip(&format!("{family} route add local default dev lo table 100"));
+                assert!(netlink.has_policy_local_route(address).await.unwrap());
             }
         });
     }
