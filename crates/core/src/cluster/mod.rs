@@ -20,6 +20,7 @@ pub(crate) mod members;
 pub(crate) mod notices;
 pub(crate) mod other_cluster;
 pub(crate) mod peer;
+pub(crate) mod peer_maintenance;
 pub(crate) mod planned_absence;
 pub(crate) mod random;
 pub(crate) mod rate_limit;

@@ -19,7 +19,7 @@ use crate::protocol::input::{ClockSkew, Mismatch};
 use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Output;
 use crate::protocol::status::LvsSyncProgress;
-use crate::protocol::types::{GroupId, Holder, NodeId, Standing, Timestamp};
+use crate::protocol::types::{GroupId, Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk};
 
 /// How many leases a link may be down, while another works, before an alarm is raised.
@@ -195,8 +195,7 @@ impl Node {
     fn is_absence_planned(&self, node: NodeId) -> bool {
         let shared = &self.shared;
         shared.peer(node).is_some_and(|peer| {
-            // The last heartbeat counts even if it is old: maintenance often includes a reboot.
-            peer.beat.as_ref().is_some_and(|(beat, ..)| beat.standing == Standing::Maintenance)
+            peer.maintenance.is_in_progress(shared.now)
                 || peer
                     .stopping_at
                     .is_some_and(|at| shared.now.since(at) < shared.config.restart_grace)

@@ -304,6 +304,51 @@ fn standby_in_maintenance_does_not_page_even_while_it_is_stopped() {
     assert!(pages(&net), "{:?}", net.alarms(A));
 }
 
+/// Replaces the machine of `lb-b` with one that has a different configuration.
+fn replace_standby(is_in_maintenance: bool) -> Net {
+    let mut net = Net::settled();
+    net.input(B, Input::Maintenance { id: OperatorId(1), node: B, on: is_in_maintenance });
+    net.run(LEASE * 10);
+
+    net.kill(B);
+    net.lose_disk(B);
+    net.restart_with(B, Digest([99; 32]));
+    net.run(LEASE * 10);
+    assert_eq!(net.standing(B), Standing::Quarantined);
+    net
+}
+
+fn has_paged(net: &Net) -> bool {
+    net.journal.iter().any(|(_, _, event)| {
+        matches!(event.kind, EventKind::AlarmRaised { name, .. } if name.severity() == Severity::Page)
+    })
+}
+
+#[test]
+fn standby_that_is_replaced_in_maintenance_pages_only_after_ten_minutes() {
+    assert!(has_paged(&replace_standby(false)));
+
+    let mut net = replace_standby(true);
+    net.run(std::time::Duration::from_secs(590) - LEASE * 10);
+    assert!(net.alarms(A).contains(&AlarmName::NoStandby(WEB, Severity::Ticket)));
+    assert!(!has_paged(&net));
+
+    net.run(std::time::Duration::from_secs(20));
+    assert!(has_paged(&net));
+}
+
+#[test]
+fn replaced_standby_pages_if_it_fails_after_entering_service() {
+    let mut net = replace_standby(true);
+    net.input(B, Input::Admit { id: OperatorId(2), node: B });
+    net.run(H * 60);
+    assert_eq!((net.standing(B), has_paged(&net)), (Standing::Ready, false));
+
+    net.kill(B);
+    net.run(LEASE * 10);
+    assert!(has_paged(&net));
+}
+
 #[test]
 fn an_alarm_stays_raised_while_its_severity_changes() {
     let mut net = settled();
