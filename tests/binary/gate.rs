@@ -298,10 +298,15 @@ fn restarting_or_upgrading_the_daemon_keeps_drift_and_keeps_a_quarantine() {
     };
 
     site(&cluster.plan, 1, "2");
+    site(&cluster.plan, 0, "3");
     cluster.ask(1, &["diff", "lb-a"]).exits(0);
-    cluster.wait_status(0, "warns of its own reboot", |status| {
+    cluster.ask(0, &["diff", "lb-b"]).exits(0);
+    let digest = cluster.ask(0, &["status", "--json"]).json()["digest"].clone();
+    cluster
+        .wait_status(1, "has the new reference", |status| status["reference"]["digest"] == digest);
+    cluster.wait_status(0, "warns of the standby's reboot", |status| {
         let message = status["reboot_warnings"][0]["message"].as_str().unwrap_or_default();
-        message.starts_with("lb-a would be quarantined") && message.contains("cat site.conf")
+        message.starts_with("lb-b would be quarantined") && message.contains("cat site.conf")
     });
 
     assert!(!restart(&mut cluster, false));

@@ -29,10 +29,7 @@ impl Shared {
             self.record_base(peer);
         }
 
-        // A patch that was installed in service must survive the reboot that follows it.
-        let has_own_change =
-            || self.changed_side(self.config.me).is_some_and(|side| side != ChangedSide::Master);
-        if self.is_absence_planned() && has_own_change() {
+        if (self.is_absence_planned() || self.is_serving_own_files()) && self.has_own_change() {
             self.consistency.history.has_protected_change = true;
         }
 
@@ -41,6 +38,40 @@ impl Shared {
             consistency.history.current_under =
                 consistency.reference.filter(|_| !has_missed_change);
         }
+    }
+
+    /// Whether this node is in service, and has loaded files that no automatic repair has written.
+    #[fault(PullOverwritesServedChange = false)]
+    fn is_serving_own_files(&self) -> bool {
+        let is_loaded = self.is_applied() || self.running_digest() == Some(self.contents());
+        let is_repairing = self.consistency.pull.running.is_some() || self.has_wrong_repair();
+        self.standing.is_eligible() && is_loaded && !is_repairing
+    }
+
+    /// Whether this node has changed its files since they last matched the master's. Without a comparison with a
+    /// master, as on the master itself, the files must be new to every peer.
+    fn has_own_change(&self) -> bool {
+        let bases = &self.consistency.history.bases;
+        match self.changed_side(self.config.me) {
+            Some(side) => side != ChangedSide::Master,
+            None => !bases.is_empty() && bases.iter().all(|base| base.contents != self.contents()),
+        }
+    }
+
+    /// Records the peers' revisions if this node leaves service as the first group's master. A change that a standby
+    /// has made until then was not in service, so this node does not miss it.
+    #[fault(StandbyEditOutdatesMaster: was_master = false)]
+    pub(crate) fn record_successors(&mut self, first_master: Option<NodeId>) {
+        if !self.standing.is_eligible() {
+            return;
+        }
+
+        let was_master = first_master == Some(self.config.me);
+        let revisions = self.other_balancers().filter(|_| was_master).filter_map(|peer| {
+            let (beat, ..) = self.peer(peer)?.beat.as_ref()?;
+            Some((peer, beat.revision?))
+        });
+        self.consistency.history.successors = revisions.collect();
     }
 
     #[fault(RollbackIsNoChange: seed = u64::from(digest.0[0]))]
@@ -110,9 +141,12 @@ impl Shared {
             return Some(false);
         }
 
-        self.live_beat(master)?;
+        let revision = self.live_beat(master)?.revision;
+        let successors = &self.consistency.history.successors;
+        let is_as_handed_over =
+            revision.is_some_and(|revision| successors.contains(&(master, revision)));
         let is_unchanged = self.has_peer_changed(master) == Some(false);
-        Some(!is_unchanged)
+        Some(!is_unchanged && !is_as_handed_over)
     }
 
     /// Whether the master may have a change that this node has never had. Without a master, the version of the
@@ -141,7 +175,8 @@ impl Shared {
         }
     }
 
-    /// Whether copying the master's files could overwrite a change that this node had during a planned absence.
+    /// Whether copying the master's files could overwrite a change that this node had loaded in service, or had
+    /// during a planned absence.
     #[fault(PullOverwritesMaintenance = false)]
     pub(crate) fn would_repair_lose_change(&self) -> bool {
         self.consistency.history.has_protected_change

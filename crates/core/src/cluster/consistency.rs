@@ -238,6 +238,20 @@ impl Shared {
             || self.consistency.last_scan.as_ref().is_some_and(ConfigScan::is_applied)
     }
 
+    /// The digest of the configuration that this node [is running](crate::RunningConfig), if known.
+    pub(crate) fn running_digest(&self) -> Option<Digest> {
+        match self.is_applied() {
+            true => self.digest().known(),
+            false => Some(self.consistency.loads.running?.digest),
+        }
+    }
+
+    /// Whether this node's configuration results from a repair that should have produced a different one.
+    pub(crate) fn has_wrong_repair(&self) -> bool {
+        let failed = self.consistency.pull.failed.as_ref();
+        failed.is_some_and(|pull| pull.applied && pull.digests.0 == self.digest())
+    }
+
     /// Whether a node quarantined by the configuration consistency check may become master when no other candidate
     /// remains (rule: last resort).
     #[fault(LastResortUnasked = true)]

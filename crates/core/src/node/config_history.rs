@@ -8,8 +8,9 @@ use vipward_faults::fault;
 use super::Node;
 use crate::cluster::config_class::{Attendance, ConfigClass, ConfigFacts, classify};
 use crate::protocol::history::ChangedSide;
+use crate::protocol::input::ConfigScan;
 use crate::protocol::message::Heartbeat;
-use crate::protocol::reference::{InService, Loads, Reference};
+use crate::protocol::reference::{InService, Loads, Reference, RunningConfig};
 use crate::protocol::types::{NodeId, Standing};
 
 impl Node {
@@ -75,12 +76,15 @@ impl Node {
         let consistency = &self.shared.consistency;
         let before = consistency.loads;
 
-        let has_missed_no_reload = || {
-            self.shared.has_quorum_since_rejoin()
-                && consistency.in_service.map(|it| it.reference)
-                    == consistency.reference.map(|it| it.digest)
-        };
         let scan = consistency.last_scan.as_ref().filter(|scan| !scan.stopped);
+        let running = scan.map_or(before.running, |scan| running_config(&before, scan));
+
+        let has_missed_no_reload = || {
+            let reference = consistency.reference.map(|reference| reference.digest);
+            self.shared.has_quorum_since_rejoin()
+                && (consistency.in_service.map(|service| service.reference) == reference
+                    || running.is_some_and(|running| Some(running.digest) == reference))
+        };
         let reload_id = scan.map_or(before.reload_id, |scan| scan.reload_id);
         let is_same_reload = reload_id == before.reload_id;
         let own = match scan {
@@ -105,7 +109,7 @@ impl Node {
         let is_ahead =
             !has_master_loaded && (stays_ahead || own.is_some() && own == master_loadable);
 
-        Loads { own, reload_id, master, master_loadable, is_ahead }
+        Loads { own, reload_id, master, master_loadable, is_ahead, running }
     }
 
     /// How this node returns to service.
@@ -180,41 +184,28 @@ impl Node {
         self.shared.update_absence();
     }
 
-    /// Predicts whether a clean reboot would leave `node` quarantined. If so, returns the node that would then be master
-    /// of the first group.
+    /// Predicts whether a clean reboot would leave `node` quarantined. If so, returns the master of the first group,
+    /// which itself misses no change by rebooting.
     pub(super) fn master_after_quarantining_reboot(&self, node: NodeId) -> Option<NodeId> {
         let shared = &self.shared;
         let (contents, reference) = (shared.contents_of(node)?, shared.consistency.reference?);
-        let (master, reference_then) = match self.first_master()? {
-            master if master != node => (master, reference.digest),
-            _ => {
-                let successor = self.groups.first()?.successor(shared, Some(node), Some(node))?;
-                let loaded = shared
-                    .digest_of(successor)
-                    .filter(|it| Some(*it) == shared.contents_of(successor));
-                (successor, loaded.unwrap_or(reference.digest))
-            }
-        };
+        let master = self.first_master().filter(|master| *master != node)?;
 
         let facts = ConfigFacts {
             contents,
             is_loaded: true,
-            has_reference: contents == reference_then,
+            has_reference: contents == reference.digest,
             master_contents: Some(shared.contents_of(master)?),
             loads: Loads::default(),
         };
         let is_ahead = match node == shared.config.me {
             true => shared.has_peer_changed(master) == Some(false),
-            false => {
-                shared.changed_side(node) == Some(ChangedSide::Node)
-                    || shared.changed_side(master) == Some(ChangedSide::Master)
-            }
+            false => shared.changed_side(node) == Some(ChangedSide::Node),
         };
 
         let attendance = Attendance::Planned { has_missed_change: !is_ahead };
         let is_accepted = classify(&facts, attendance) != ConfigClass::Outdated
-            || reference_then == reference.digest
-                && shared.is_admitted(node, contents, Some(reference));
+            || shared.is_admitted(node, contents, Some(reference));
         (!is_accepted).then_some(master)
     }
 
@@ -228,4 +219,20 @@ impl Node {
         let warning = |node| Some((node, self.reboot_warning(node)?.into()));
         in_service.filter_map(warning).collect()
     }
+}
+
+/// The configuration that a node is running after `scan`; `None` while no scan has shown a load.
+#[fault(PendingWriteHidesLoad: has_reloaded = false)]
+fn running_config(before: &Loads, scan: &ConfigScan) -> Option<RunningConfig> {
+    let has_reloaded = before.reload_id.is_some() && before.reload_id != scan.reload_id;
+    let has_new_settings = before.running.is_some_and(|running| running.shared != scan.shared);
+
+    let digest = if scan.is_applied() {
+        scan.digest
+    } else if has_reloaded || has_new_settings {
+        scan.contents
+    } else {
+        before.running?.digest
+    };
+    Some(RunningConfig { digest, shared: scan.shared })
 }

@@ -96,6 +96,7 @@ impl Node {
         }
 
         self.shared.consistency.pending_maintenance = None;
+        self.shared.record_successors(self.first_master());
         self.shared.begin_absence(PlannedAbsence::Maintenance);
         let reason = "an operator enabled maintenance mode";
         self.change_standing(now, Standing::Maintenance, reason, out);

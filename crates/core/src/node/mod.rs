@@ -332,6 +332,7 @@ impl Node {
         let reserves = self.groups.iter().any(|group| group.wants_reservation(&self.shared));
         let leases = if reserves { 3 } else { 2 };
         let timeout = self.shared.config.call_timeout + self.shared.lease() * leases;
+        self.shared.record_successors(self.first_master());
         self.shared.stop_limit = now + STOP_TIMEOUT;
         self.shared.stopping = Some(self.shared.stop_limit.min(now + timeout));
         self.shared.beat_now = true;

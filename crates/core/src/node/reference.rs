@@ -35,20 +35,20 @@ impl Node {
 
     /// Sets the reference configuration if this node is master of the first group. Its lease was checked
     /// at the start of this step.
-    #[fault(UnappliedSetsReference: applied = true)]
+    #[fault(UnappliedSetsReference: running = self.shared.digest().known())]
     #[fault(ReferenceStays: stays = known.is_some_and(|it| it.version.term == term))]
     pub(super) fn update_reference(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let checking = self.shared.consistency.checking.take();
         let Some(term) = self.term_of_reference() else { return };
 
         let known = self.shared.consistency.reference;
-        let applied = self.shared.is_applied();
-        let own = self.shared.digest().known().filter(|_| applied);
-        let new = own.filter(|own| known.is_none_or(|known| known.digest != *own));
+        let scanned = self.shared.digest();
+        let running = self.shared.running_digest();
+        let new = running.filter(|own| known.is_none_or(|known| known.digest != *own));
         // Keep the old reference configuration while a peer may have a newly added VIP in a different group. The first
         // reference configuration is not delayed, because without one every node passes the consistency check.
         let waits = known.is_some() && self.shared.may_conflict();
-        let own = new.filter(|it| !waits && self.is_in_service(*it, checking, out));
+        let own = new.filter(|_| !waits && self.is_in_service(scanned, checking, out));
         let Some(digest) = own.or(known.map(|known| known.digest)) else { return };
 
         let stays = known.is_some_and(|it| it.version.term == term && it.digest == digest);
@@ -63,7 +63,8 @@ impl Node {
         self.shared.consistency.reference = Some(Reference { version, digest });
         if own.is_some() {
             // The source of the reference has missed no change, even if it is rejoining because of a different group.
-            self.shared.consistency.in_service = Some(InService { digest, reference: digest });
+            self.shared.consistency.in_service =
+                Some(InService { digest: scanned, reference: digest });
         }
         self.shared.beat_now = true;
         let kind = EventKind::ReferenceSet { version, digest, by };

@@ -53,10 +53,8 @@ impl Node {
     /// configuration that still differs.
     fn needs_repair(&self) -> bool {
         let shared = &self.shared;
-        let bad_repair = shared.consistency.pull.failed.as_ref();
-        let bad_repair =
-            bad_repair.is_some_and(|pull| pull.applied && pull.digests.0 == shared.digest());
-        shared.standing == Standing::Quarantined || shared.standing.is_eligible() && bad_repair
+        shared.standing == Standing::Quarantined
+            || shared.standing.is_eligible() && shared.has_wrong_repair()
     }
 
     /// The peer whose configuration to compare with this node's, in order to explain a quarantine or a drift alarm.

@@ -20,7 +20,7 @@ use crate::protocol::output::Output;
 use crate::protocol::types::{Standing, Timestamp};
 
 /// How many heartbeat intervals a configuration change may take to reach all nodes. A node that starts without a master
-/// waits this long for the other load balancers, which may have the same new configuration.
+/// waits this long for a master's heartbeat, or for load balancers that have the same new configuration.
 const PROPAGATION_HEARTBEATS: u32 = 5;
 
 const DRIFTED_REASON: &str =
@@ -456,10 +456,6 @@ impl Node {
             };
         }
 
-        let undecided = awaits_master
-            && shared
-                .other_balancers()
-                .all(|node| shared.digest_of(node).is_none_or(|it| it == digest));
         // An added node starts with the new configuration file, which the master may not have scanned yet.
         let new = joining && shared.members.agreed_at.is_some_and(|at| now.since(at) < timeout);
         // Wait if a peer has the same configuration and is asking for confirmation of added VIPs. Once they are
@@ -468,7 +464,7 @@ impl Node {
         let awaited = joining
             && now.since(shared.consistency.joined_at) < timeout
             && shared.other_balancers().any(|node| shared.live_beat(node).is_some_and(asks));
-        if undecided || new || awaited {
+        if awaits_master || new || awaited {
             return ComparisonResult::Wait(MissingInput::Balancers);
         }
         ComparisonResult::Class(class)

@@ -53,7 +53,10 @@ pub struct ChangeHistory {
     pub current_under: Option<Reference>,
     /// `None` in service, in quarantine and after a failure.
     pub absence: Option<PlannedAbsence>,
-    /// Whether this node has had a change of its own during a planned absence, since it last had the master's files.
+    /// The peers' revisions when this node's latest planned absence began, if it was the first group's master then.
+    pub successors: Vec<(NodeId, Revision)>,
+    /// Whether this node has had a change of its own, loaded in service or during a planned absence, since it last had
+    /// the master's files.
     pub has_protected_change: bool,
 }
 

@@ -387,6 +387,8 @@ pub struct ConfigScan {
     pub contents: Digest,
     /// `contents` without `Config::shared`, which takes effect independently of the load balancer's reloads.
     pub loadable: Digest,
+    /// The `Config::shared` that this scan covers.
+    pub shared: Digest,
     /// The names of a few entries on disk that the load balancer has not loaded; empty if all are loaded.
     pub unapplied: Vec<Arc<str>>,
     /// Whether the scan found no running load balancer. Detected only if the configuration key `applied` is set.

@@ -46,6 +46,18 @@ pub struct Loads {
     pub master_loadable: Option<Digest>,
     /// Whether this node has loaded a later version of the master's files than the master itself.
     pub is_ahead: bool,
+    /// This node's load together with vipward's settings.
+    pub running: Option<RunningConfig>,
+}
+
+/// The configuration that a node is running, which becomes the reference configuration if the node is master.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct RunningConfig {
+    /// The digest that a scan reported while every file was loaded. If a write preceded the first scan, that digest is
+    /// unknown, and the digest of the files on disk at that scan takes its place.
+    pub digest: Digest,
+    /// The [settings of vipward](crate::ConfigScan::shared) that `digest` covers.
+    pub shared: Digest,
 }
 
 /// An operator's override of the consistency check: a node may become master with a specific configuration.

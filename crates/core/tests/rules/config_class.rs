@@ -24,7 +24,16 @@ pub(crate) fn scan_of(files: Files) -> ConfigScan {
     };
     let reload_id = Some(Digest([files.loaded; 32]));
     let (loadable, problems) = (Digest([0x20 | files.disk; 32]), Vec::new());
-    ConfigScan { digest, contents, loadable, unapplied, stopped: false, reload_id, problems }
+    ConfigScan {
+        digest,
+        contents,
+        loadable,
+        shared: Digest::UNKNOWN,
+        unapplied,
+        stopped: false,
+        reload_id,
+        problems,
+    }
 }
 
 /// A cluster with `lb-a` as master, a fatal check and a weighted check. Equal priorities prevent failback.

@@ -18,6 +18,7 @@ fn scan(digest: Digest, contents: Digest, is_loaded: bool) -> Input {
         digest,
         contents,
         loadable: contents,
+        shared: Digest::UNKNOWN,
         stopped: false,
         reload_id: None,
         unapplied,
@@ -164,8 +165,11 @@ fn master_that_restarts_with_unloaded_edit_keeps_its_role() {
 #[test]
 fn every_node_warns_if_reboot_would_quarantine_load_balancer() {
     let mut net = Net::settled();
-    assert_eq!(net.node_status(A).reboot_warnings, []);
     net.reload(B, OTHER);
+    net.run(H * 2);
+    assert_eq!(net.node_status(A).reboot_warnings, []);
+
+    net.reload(A, UNLOADED);
     net.run(H * 2);
     for node in [A, B, W] {
         let warnings = net.node_status(node).reboot_warnings;
@@ -173,8 +177,7 @@ fn every_node_warns_if_reboot_would_quarantine_load_balancer() {
         assert_eq!(
             messages,
             [
-                "lb-a would be quarantined at its next reboot: its configuration differs from that of lb-b, which \
-                 would take over",
+                "lb-b would be quarantined at its next reboot: its configuration differs from that of lb-a, the master",
             ]
         );
         let remedy = net.node_status(node).verdict[0].remedy.join("; ");

@@ -25,6 +25,8 @@ enum Action {
     /// Restores the first version.
     Revert,
     Reload,
+    /// Loads a pending edit, and writes the next version before a scan has seen the load.
+    ReloadAndEdit,
     /// Writes an invalid file, with which reloads fail and the load balancer cannot start.
     RejectedReload,
     DaemonRestart,
@@ -37,10 +39,11 @@ enum Action {
     Death,
 }
 
-const ACTIONS: [Action; 9] = [
+const ACTIONS: [Action; 10] = [
     Action::Edit,
     Action::Revert,
     Action::Reload,
+    Action::ReloadAndEdit,
     Action::RejectedReload,
     Action::DaemonRestart,
     Action::Reboot,
@@ -71,6 +74,12 @@ struct Machine {
     has_changed: bool,
     /// Whether the node had missed a change of the last master that it saw, or the release has changed since.
     is_behind_release: bool,
+    /// The version on disk when the daemon first saw the current load.
+    release: u8,
+    /// Whether the peer's daemon has been running together with this node's since these files were scanned.
+    is_known_to_peer: bool,
+    /// Whether the node stopped cleanly as master, and its peer has not changed since.
+    has_handed_over: bool,
 }
 
 impl Machine {
@@ -81,6 +90,10 @@ impl Machine {
     fn can_serve(&self) -> bool {
         !self.is_away && self.has_balancer()
     }
+}
+
+fn peer_of(node: NodeId) -> NodeId {
+    if node == A { B } else { A }
 }
 
 /// The current or last master.
@@ -136,7 +149,8 @@ impl State {
         let machine = &self.machines[node.index()];
         let files = machine.files;
         if machine.is_down && !matches!(action, Action::Reboot | Action::Edit)
-            || action == Action::Reload && files.disk & INVALID != 0
+            || matches!(action, Action::Reload | Action::ReloadAndEdit) && files.disk & INVALID != 0
+            || action == Action::ReloadAndEdit && files.is_applied()
         {
             return None;
         }
@@ -147,6 +161,9 @@ impl State {
             Action::Edit => next.write(node, Files { disk: (files.disk & !INVALID) + 1, ..files }),
             Action::Revert => next.write(node, Files { disk: 0, ..files }),
             Action::Reload => next.write(node, Files::applied(files.disk)),
+            Action::ReloadAndEdit => {
+                next.write(node, Files { disk: files.disk + 1, loaded: files.disk })
+            }
             Action::RejectedReload => {
                 next.write(node, Files { disk: files.disk | INVALID, ..files })
             }
@@ -173,7 +190,7 @@ impl State {
 
     fn write(&mut self, node: NodeId, files: Files) {
         let machine = &mut self.machines[node.index()];
-        machine.files = files;
+        let previous_load = std::mem::replace(&mut machine.files, files).loaded;
         if machine.is_down {
             return;
         }
@@ -181,7 +198,14 @@ impl State {
         // A stopped load balancer will load the files on disk.
         let passed = machine.has_balancer();
         let scanned = if passed { files } else { Files::applied(files.disk) };
-        machine.has_changed |= std::mem::replace(&mut machine.scanned, scanned) != scanned;
+        let before = std::mem::replace(&mut machine.scanned, scanned);
+        if scanned.is_applied() || files.loaded != previous_load {
+            machine.release = scanned.disk;
+        }
+        if scanned != before {
+            (machine.has_changed, machine.is_known_to_peer) = (true, false);
+            self.machines[peer_of(node).index()].has_handed_over = false;
+        }
 
         let scan = ConfigScan { stopped: !passed, ..scan_of(scanned) };
         self.net.input(node, Input::Manifest(scan));
@@ -192,6 +216,7 @@ impl State {
         self.net.kill(node);
         let machine = &mut self.machines[node.index()];
         (machine.is_down, machine.is_away, machine.last_service) = (true, true, None);
+        self.machines[peer_of(node).index()].is_known_to_peer = false;
     }
 
     fn reboot(&mut self, node: NodeId) {
@@ -204,8 +229,12 @@ impl State {
     }
 
     fn stop_daemon(&mut self, node: NodeId) {
+        let knows_peer = std::mem::take(&mut self.machines[peer_of(node).index()].is_known_to_peer);
         let machine = &mut self.machines[node.index()];
         machine.stopped_with = (!machine.is_away).then_some(machine.files.disk);
+        if !machine.is_away {
+            machine.has_handed_over = knows_peer && self.net.masters() == [node];
+        }
 
         self.net.stop(node);
         self.record_handover();
@@ -236,6 +265,7 @@ impl State {
         let machine = &mut self.machines[node.index()];
         machine.is_in_maintenance = self.net.standing(node) == Standing::Maintenance;
         machine.is_maintained |= machine.is_in_maintenance && !machine.is_away;
+        machine.has_handed_over &= !machine.is_maintained;
         machine.is_away |= machine.is_in_maintenance;
     }
 
@@ -279,12 +309,14 @@ impl State {
     fn record_base(&mut self) {
         let [a, b] = &self.machines;
         let is_in_sync = |node| self.net.node_status(node).consistent == Some(true);
-        let is_same = !a.is_down
-            && !b.is_down
+        let are_running = !a.is_down && !b.is_down;
+        let is_same = are_running
             && a.scanned.disk == b.scanned.disk
             && (a.scanned.is_applied() == b.scanned.is_applied() || is_in_sync(A) && is_in_sync(B));
-        if is_same {
-            self.machines.iter_mut().for_each(|machine| machine.has_changed = false);
+
+        for machine in &mut self.machines {
+            machine.has_changed &= !is_same;
+            machine.is_known_to_peer |= are_running;
         }
     }
 
@@ -299,7 +331,11 @@ impl State {
     fn has_missed_change(&self, node: NodeId) -> bool {
         let master = self.master.node;
         match self.master.is_running && !self.machines[master.index()].is_down {
-            true => master != node && self.machines[master.index()].has_changed,
+            true => {
+                master != node
+                    && self.machines[master.index()].has_changed
+                    && !self.machines[node.index()].has_handed_over
+            }
             false => self.machines[node.index()].is_behind_release,
         }
     }
@@ -316,11 +352,10 @@ impl State {
     }
 
     fn record_master(&mut self, node: NodeId) {
-        let files = self.machines[node.index()].files;
+        let Machine { files, release, .. } = self.machines[node.index()];
         (self.master.node, self.master.files) = (node, files);
-        let is_new_release = files.is_applied() && files.loaded != self.master.release;
+        let is_new_release = std::mem::replace(&mut self.master.release, release) != release;
         if files.is_applied() {
-            self.master.release = files.loaded;
             self.master.drafts.clear();
         }
         self.master.drafts.insert(files.disk);
@@ -343,6 +378,15 @@ impl State {
             || files.disk == self.master.files.disk && self.master.drafts.contains(&files.loaded)
     }
 
+    /// Whether the daemons can tell that `node` runs the master's version, if it does.
+    ///
+    /// EXEMPTION: A node with a pending edit need not be in sync if only one of the two daemons saw the load before
+    /// that edit. Reason: The other daemon cannot know what was loaded.
+    fn are_loads_comparable(&self, node: NodeId) -> bool {
+        let machine = &self.machines[node.index()];
+        machine.scanned.is_applied() || machine.release == self.master.release
+    }
+
     fn check_eligibility(&mut self, node: NodeId, is_cold_start: bool) {
         let machine = &self.machines[node.index()];
         if machine.is_down || machine.is_in_maintenance {
@@ -353,7 +397,8 @@ impl State {
         let seen_master = machine.seen_master.filter(|_| !machine.has_missed_election);
         let rejoin = Rejoin {
             files,
-            master: seen_master.filter(|it| *it == self.master.files),
+            master: seen_master
+                .filter(|seen| *seen == self.master.files && self.are_loads_comparable(node)),
             release: Some(self.master.release),
             is_last_master: self.master.node == node && machine.last_service.is_some(),
             is_unchanged: machine.last_service == Some((machine.files, self.master.release)),
@@ -379,7 +424,7 @@ impl State {
     /// Checks the status, a switchover and a weighted failover, on copies of the cluster.
     fn check_moves(&self) {
         let master = self.master.node;
-        let standby = if master == A { B } else { A };
+        let standby = peer_of(master);
         let machine = &self.machines[standby.index()];
         if !self.master.is_running || machine.is_down || !machine.has_balancer() {
             return;
@@ -388,7 +433,7 @@ impl State {
         let changed = self.net.node_status(W).peers[standby.index()].changed;
         self.require(
             changed.is_none_or(|side| {
-                (side != ChangedSide::Node) == self.has_missed_change(standby)
+                (side != ChangedSide::Node) == self.machines[master.index()].has_changed
                     && (side == ChangedSide::Master || machine.has_changed)
             }),
             "the wrong side is reported as changed",
@@ -396,7 +441,9 @@ impl State {
 
         let is_in_sync = self.net.node_status(standby).consistent == Some(true);
         self.require(
-            is_in_sync || !machine.files.can_replace(self.master.files),
+            is_in_sync
+                || !machine.files.can_replace(self.master.files)
+                || !self.are_loads_comparable(standby),
             "an identical node differs",
         );
         self.require(!is_in_sync || self.may_be_same(machine.files), "a different node is in sync");

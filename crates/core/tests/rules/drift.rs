@@ -129,6 +129,7 @@ fn unreadable_file_raises_alarm() {
             digest: OURS,
             contents: OURS,
             loadable: OURS,
+            shared: Digest::UNKNOWN,
             stopped: false,
             reload_id: None,
             unapplied: Vec::new(),

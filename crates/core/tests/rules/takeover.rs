@@ -277,6 +277,7 @@ fn master_config_becomes_cluster_reference_only_if_its_load_balancer_is_healthy(
             digest,
             contents: digest,
             loadable: digest,
+            shared: Digest::UNKNOWN,
             stopped,
             reload_id: None,
             unapplied: vec![],

@@ -2,11 +2,12 @@
 
 use vipward_core::*;
 
-use crate::config_class::{cluster, write};
+use crate::config_class::{cluster, scan_of, write};
 use crate::fixture::*;
 use crate::network::Net;
 use crate::oracle::Files;
 use crate::rejoin_fixture::OTHER;
+use crate::storage::pair;
 use crate::takeover::verdict;
 
 fn deploy(net: &mut Net, node: NodeId, version: u8) {
@@ -203,7 +204,7 @@ fn repair_fails_instead_of_overwriting_a_change_made_in_maintenance() {
 }
 
 #[test]
-fn repair_overwrites_a_change_made_in_service_only_after_a_failure() {
+fn repair_never_overwrites_a_change_that_a_standby_loaded_in_service() {
     for is_clean in [false, true] {
         let mut net = cluster(pulling);
         deploy(&mut net, B, 1);
@@ -213,8 +214,132 @@ fn repair_overwrites_a_change_made_in_service_only_after_a_failure() {
         }
 
         boot_with(&mut net, B, 1);
-        assert_eq!((net.standing(B), has_pulled(&net)), (Standing::Quarantined, !is_clean));
+        assert_eq!((net.standing(B), has_pulled(&net)), (Standing::Quarantined, false));
     }
+}
+
+#[test]
+fn repair_overwrites_the_edit_of_a_failed_master_only_if_it_was_never_loaded() {
+    for (disk, loaded) in [(1, 1), (2, 1), (1, 0)] {
+        let mut net = cluster(pulling);
+        write(&mut net, &[A], Files { disk, loaded });
+        net.kill(A);
+        net.run(H * 12);
+
+        boot_with(&mut net, A, disk);
+        assert_eq!((net.standing(A), has_pulled(&net)), (Standing::Quarantined, loaded == 0));
+    }
+}
+
+#[test]
+fn repair_covers_a_missed_rollback_and_a_new_instance() {
+    for is_new_instance in [false, true] {
+        let mut net = cluster(pulling);
+        deploy(&mut net, B, 1);
+        deploy(&mut net, A, 1);
+        net.kill(B);
+        deploy(&mut net, A, 0);
+        if is_new_instance {
+            net.lose_disk(B);
+        }
+
+        boot_with(&mut net, B, 1);
+        assert!(has_pulled(&net), "new instance: {is_new_instance}");
+    }
+}
+
+#[test]
+fn master_returns_from_a_clean_stop_unless_its_successor_has_changed_since() {
+    for (successor_version, expected) in [(1, Standing::Ready), (2, Standing::Quarantined)] {
+        let mut net = cluster(pulling);
+        deploy(&mut net, B, 1);
+        shut_down(&mut net, A);
+        deploy(&mut net, B, successor_version);
+
+        boot_with(&mut net, A, 0);
+        assert_eq!((net.standing(A), has_pulled(&net)), (expected, expected != Standing::Ready));
+    }
+}
+
+#[test]
+fn write_just_after_a_reload_does_not_let_an_old_release_rejoin() {
+    let with_arbiter = || {
+        let mut net = Net::new([A, B].map(|node| with(pair(node), |config| config.scanned = true)));
+        write(&mut net, &[A, B], Files::default());
+        net.run(H * 30);
+        net
+    };
+
+    for mut net in [cluster(config), with_arbiter()] {
+        net.kill(B);
+        write(&mut net, &[A], Files { disk: 2, loaded: 1 });
+        net.run(H * 30);
+
+        for (master_dies, version) in [(false, 0), (true, 0), (false, 2), (true, 2)] {
+            let mut net = net.clone();
+            if master_dies {
+                net.kill(A);
+            }
+            boot_with(&mut net, B, version);
+            net.run(H * 60);
+
+            let expected = if version == 2 { Standing::Ready } else { Standing::Quarantined };
+            assert_eq!(net.standing(B), expected, "master dies: {master_dies}");
+            assert_eq!(net.node_status(B).consistent, Some(version == 2));
+        }
+    }
+}
+
+#[test]
+fn pending_write_does_not_let_old_settings_rejoin() {
+    let mut net = cluster(config);
+    let edited = Files { disk: 1, loaded: 0 };
+    write(&mut net, &[A], edited);
+    net.kill(B);
+
+    let (digest, contents) = (Digest([1; 32]), Digest([2; 32]));
+    net.input(
+        A,
+        Input::Manifest(ConfigScan { digest, contents, shared: OTHER, ..scan_of(edited) }),
+    );
+    net.run(H * 12);
+
+    boot_with(&mut net, B, 0);
+    assert_eq!(net.standing(B), Standing::Quarantined);
+}
+
+#[test]
+fn node_in_maintenance_that_gets_the_same_reload_and_write_is_in_sync() {
+    let mut net = cluster(config);
+    set_maintenance(&mut net, B, true);
+    for node in [A, B] {
+        write(&mut net, &[node], Files { disk: 2, loaded: 1 });
+        net.run(H * 12);
+    }
+
+    set_maintenance(&mut net, B, false);
+    assert_eq!((net.standing(B), net.node_status(B).consistent), (Standing::Ready, Some(true)));
+}
+
+#[test]
+fn patched_node_waits_for_the_heartbeat_of_a_master_that_was_elected_in_its_absence() {
+    let mut net = Net::new([A, B, W].map(three_balancers));
+    net.run(H * 100);
+    net.reload(W, OTHER);
+    net.run(H * 2);
+    shut_down(&mut net, W);
+    net.input(A, crate::handover::switchover(Some(B), false));
+    net.run(H * 12);
+    assert_eq!(net.masters(), [B]);
+
+    net.cut(B, W);
+    net.reboot(W);
+    net.run(H * 2);
+    assert_eq!(net.standing(W), Standing::Joining);
+
+    net.heal();
+    net.run(H * 12);
+    assert!(net.standing(W).is_eligible());
 }
 
 #[test]

@@ -210,6 +210,7 @@ impl World {
                 digest,
                 contents,
                 loadable: Digest(contents.0.map(|byte| !byte)),
+                shared: Digest::UNKNOWN,
                 unapplied,
                 stopped: false,
                 reload_id: Some(Digest([files.loaded; 32])),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vipward_core::{
     Admission, ArbiterBinding, Assignment, Digest, GroupId, InService, Loads, Membership, NodeId,
-    PersistentState, Reference, ReferenceVersion, Term, Voters,
+    PersistentState, Reference, ReferenceVersion, RunningConfig, Term, Voters,
 };
 use vipward_sys::machine_boot;
 
@@ -122,6 +122,10 @@ struct LoadsState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     master_loadable: Option<String>,
     is_ahead: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    running: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    running_shared: Option<String>,
 }
 
 impl LoadsState {
@@ -132,17 +136,21 @@ impl LoadsState {
             master: loads.master.map(|it| it.to_string()),
             master_loadable: loads.master_loadable.map(|it| it.to_string()),
             is_ahead: loads.is_ahead,
+            running: loads.running.map(|running| running.digest.to_string()),
+            running_shared: loads.running.map(|running| running.shared.to_string()),
         })
     }
 
     fn decode(&self) -> Loads {
         let digest = |text: &Option<String>| text.as_ref()?.parse().ok();
+        let running = digest(&self.running).zip(digest(&self.running_shared));
         Loads {
             own: digest(&self.own),
             reload_id: digest(&self.reload_id),
             master: digest(&self.master),
             master_loadable: digest(&self.master_loadable),
             is_ahead: self.is_ahead,
+            running: running.map(|(digest, shared)| RunningConfig { digest, shared }),
         }
     }
 }

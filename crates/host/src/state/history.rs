@@ -17,6 +17,9 @@ pub(super) struct HistoryState {
     bases: BTreeMap<String, BaseState>,
     current_under: Option<ReferenceState>,
     absence: Option<AbsenceState>,
+    /// Revisions, by the peer's name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    successors: BTreeMap<String, u64>,
     has_protected_change: bool,
 }
 
@@ -42,6 +45,10 @@ impl HistoryState {
                 BaseState { revision: base.revision.0, contents: base.contents.to_string() };
             Some((nodes.get(base.peer.index())?.clone(), state))
         });
+        let successors = history
+            .successors
+            .iter()
+            .filter_map(|(peer, revision)| Some((nodes.get(peer.index())?.clone(), revision.0)));
         let absence = history.absence.map(|absence| match absence {
             PlannedAbsence::Maintenance => AbsenceState::Maintenance,
             PlannedAbsence::Stop { contents } => {
@@ -56,6 +63,7 @@ impl HistoryState {
             bases: bases.collect(),
             current_under: history.current_under.map(ReferenceState::encode),
             absence,
+            successors: successors.collect(),
             has_protected_change: history.has_protected_change,
         })
     }
@@ -76,12 +84,17 @@ impl HistoryState {
                 Some(PlannedAbsence::Stop { contents: contents.parse().ok()? })
             }
         });
+        let successors = (0..=u8::MAX)
+            .map(NodeId)
+            .zip(nodes)
+            .filter_map(|(peer, name)| Some((peer, Revision(*self.successors.get(name)?))));
 
         Some(ChangeHistory {
             own: Some(OwnRevision { revision: Revision(self.revision), digest, contents }),
             bases: bases.collect(),
             current_under: self.current_under.as_ref().and_then(ReferenceState::decode),
             absence,
+            successors: successors.collect(),
             has_protected_change: self.has_protected_change,
         })
     }

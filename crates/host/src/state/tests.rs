@@ -374,6 +374,10 @@ async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_rele
         master: Some(Digest([7; 32])),
         master_loadable: Some(Digest([9; 32])),
         is_ahead: true,
+        running: Some(vipward_core::RunningConfig {
+            digest: Digest([10; 32]),
+            shared: Digest([11; 32]),
+        }),
     };
     let _ =
         write(reopen().0, PersistentState { master_contents, in_service, loads, ..whole() }).await;
@@ -414,6 +418,7 @@ async fn change_history_survives_a_restart_but_not_a_copy_to_a_different_node() 
             bases: vec![Base { peer: vipward_core::NodeId(1), revision: Revision(7), contents }],
             current_under: whole().reference,
             absence,
+            successors: vec![(vipward_core::NodeId(1), Revision(8))],
             has_protected_change: true,
         };
 

@@ -334,10 +334,6 @@ impl Node {
         let shared = &self.shared;
         let master = self.master_after_quarantining_reboot(node)?;
         let (name, master_name) = (shared.config.name(node), shared.config.name(master));
-        let role = match self.first_master() == Some(master) {
-            true => "the master",
-            false => "which would take over",
-        };
         let comparison =
             shared.consistency.comparison.as_ref().filter(|it| {
                 [(node, master), (master, node)].contains(&(shared.config.me, it.with))
@@ -354,7 +350,7 @@ impl Node {
         };
         Some(format!(
             "{name} would be quarantined at its next reboot: its configuration differs from that of {master_name}, \
-             {role}{details}{action}"
+             the master{details}{action}"
         ))
     }
 }

@@ -3,6 +3,7 @@
 //! newest one that a majority has stored, or has reported since starting. It never inspects a node's internal state.
 
 mod elected;
+mod loads;
 mod messages;
 mod planned_absence;
 mod probation;
@@ -12,6 +13,7 @@ use vipward_core::{
     Reference, Request, Standing,
 };
 
+use self::loads::ScannedLoads;
 use crate::clock::{Moment, Nanos};
 use crate::observer::lists::Lists;
 use crate::observer::{Incarnation, Observer};
@@ -61,6 +63,10 @@ pub(crate) struct ConsistencyState {
     of_masters: Vec<MasterFiles>,
     /// By node: every version of the files that its daemon has seen.
     past_contents: [Vec<Digest>; MACHINES],
+    /// By node: the versions that any node had had when this one last stopped as master of the first group.
+    handed_over: [Vec<Digest>; MACHINES],
+    /// By node: the loads that its scans have shown.
+    loads: [ScannedLoads; MACHINES],
 }
 
 /// The configuration of a master of the first group.
@@ -331,6 +337,7 @@ impl Observer {
         let maintained = disk.is_some_and(|disk| disk.maintenance) && self.is_balancer(node);
         let configured = (!config.scanned).then_some((config.shared, true));
         let standing = if maintained { Standing::Maintenance } else { Standing::Joining };
+        self.consistency.loads[node].restart(disk);
         let planned = disk.and_then(|disk| disk.history.absence);
         self.incarnations[node].eligibility =
             Eligibility { configured, planned, ..Eligibility::new(standing) };
@@ -459,7 +466,9 @@ impl Observer {
                 eligibility.in_service =
                     eligibility.configured.map(|configured| configured.0).filter(|_| *passed);
             }
+            Input::Stop => self.note_stop(node),
             Input::Manifest(inventory) => {
+                self.consistency.loads[node].record(inventory);
                 self.incarnations[node].eligibility.contents = Some(inventory.contents);
                 self.record_digest(node, at, (inventory.digest, inventory.is_applied()));
             }

@@ -119,8 +119,10 @@ impl Observer {
         let is_master = incarnation.masterships[0].as_ref().is_some_and(|m| {
             m.term == reference.version.term.0 && m.ends(incarnation.lists) > at.local
         });
-        let applied = incarnation.eligibility.configured == Some((reference.digest, true))
-            && incarnation.eligibility.in_service == Some(reference.digest);
+        let applied = incarnation.eligibility.configured.is_some_and(|(digest, is_applied)| {
+            let loaded = if is_applied { Some(digest) } else { self.consistency.loads[node].files };
+            loaded == Some(reference.digest) && incarnation.eligibility.in_service == Some(digest)
+        });
         // The previous reference configuration may be the newest that the node received or the newest that it sent.
         // They can differ, because the node ignores messages from non-members.
         let mut known =

@@ -46,15 +46,27 @@ impl Observer {
         })
     }
 
-    /// Whether the node has had the files that a master had at reference version `oldest` or later.
+    /// Records the files that a stopping master of the first group cannot miss, because they already exist.
+    pub(super) fn note_stop(&mut self, node: usize) {
+        if self.incarnations[node].masterships[0].is_some() {
+            self.consistency.handed_over[node] = self.consistency.past_contents.concat();
+        }
+    }
+
+    /// Whether the node has had, or has handed over to, the files that a master had at reference version `oldest` or
+    /// later.
     ///
     /// EXEMPTION: I5. After a planned absence, the simulation accepts a node that has ever had the files of the master,
-    /// even if that master has returned to them by a rollback. Reason: The rule tests `config_sequences` and `upkeep`
-    /// judge rollbacks (rule: missed change).
+    /// even if that master has returned to them by a rollback. The same applies to files that any node had had when this
+    /// one last stopped as master. Reason: The rule tests `config_sequences` and `upkeep` judge
+    /// rollbacks (rule: missed change).
     pub(super) fn may_be_ahead(&self, node: usize, oldest: Option<Reference>) -> bool {
-        let past = &self.consistency.past_contents[node];
+        let past = [&self.consistency.past_contents[node], &self.consistency.handed_over[node]];
         let mut masters = self.consistency.of_masters.iter();
-        masters.any(|master| Some(master.reference) >= oldest && past.contains(&master.contents))
+        masters.any(|master| {
+            Some(master.reference) >= oldest
+                && past.iter().any(|versions| versions.contains(&master.contents))
+        })
     }
 
     /// The next process trusts the stored record, so it must be true.
