@@ -69,8 +69,9 @@ class Situation:
         return node in self.serving and self.has_quorum(node, without) and can_claim
 
     # EXEMPTION: `outage`, `takeover`, `bridge`. A node need not take over if it is in maintenance. Nor need it if,
-    # since the load balancers last ran together with the same files, it was away and a file or its peer's release
-    # changed. Reason: The operator or the consistency check may exclude that node on purpose.
+    # since the load balancers last ran together with the same files, it was away and its peer changed. A change of
+    # the node itself excuses it only if it was edited while stopped, or if a voter or its peer failed during its
+    # absence. Reason: The operator or the consistency check may exclude that node on purpose.
     def candidates(self, owner: str | None) -> set[str]:
         """The load balancers that could keep or take a VIP of `owner`."""
         return {node for node in BALANCERS if self.is_able(node, owner) and node not in self.excluded}
@@ -86,30 +87,40 @@ class Agreement:
         self._files = files
         self._releases = dict.fromkeys(BALANCERS, 1)
         self._disturbed = 0.0
-        # Since the last agreement: the nodes that a change may have left behind, and those that were away.
-        self._overtaken: set[str] = set()
-        self._absent: set[str] = set()
+        # Since the last agreement: the nodes that have changed, when each node was last away, and the nodes whose
+        # absence was more than maintenance or a clean stop.
+        self._changed: set[str] = set()
+        self._absent_at: dict[str, float] = {}
+        self._unplanned: set[str] = set()
 
-    def advance(self, situation: Situation, files: dict[str, int], releases: dict[str, int]) -> set[str]:
+    def advance(
+        self, situation: Situation, files: dict[str, int], releases: dict[str, int], has_failed_voter: bool
+    ) -> set[str]:
         """`releases` are those of the serving nodes. Returns the nodes that the consistency check may exclude."""
-        overtaken = {peer_of(node) for node, release in releases.items() if release != self._releases[node]}
-        if files != self._files:
-            overtaken = set(BALANCERS)
+        edited = {node for node in BALANCERS if files[node] != self._files[node]}
+        changed = edited | {node for node, release in releases.items() if release != self._releases[node]}
         absent = {node for node in BALANCERS if not situation.has_quorum(node)} | situation.excluded
 
         self._files = files
         self._releases |= releases
-        self._overtaken |= overtaken
-        self._absent |= absent
+        self._changed |= changed
+        self._absent_at |= dict.fromkeys(absent, situation.at)
+
+        for node, absent_at in self._absent_at.items():
+            is_rejoining = situation.at - absent_at < PROPAGATION_SECONDS
+            has_master = peer_of(node) in situation.serving - absent
+            if is_rejoining and (has_failed_voter or not has_master or node in edited - situation.excluded):
+                self._unplanned.add(node)
 
         are_together = not absent and situation.are_connected(*BALANCERS) and situation.serving == set(BALANCERS)
         are_equal = len(set(files.values())) == len(set(releases.values())) == 1
-        if overtaken or not (are_together and are_equal):
+        if changed or not (are_together and are_equal):
             self._disturbed = situation.at
         elif situation.at - self._disturbed >= PROPAGATION_SECONDS:
-            self._overtaken, self._absent = set(), set()
+            self._changed, self._absent_at, self._unplanned = set(), {}, set()
 
-        return self._overtaken & self._absent
+        overtaken = {node for node in self._absent_at if peer_of(node) in self._changed}
+        return overtaken | (self._changed & self._unplanned)
 
 
 def neighbouring(samples: list[Sample], at: float) -> list[Sample]:
@@ -131,6 +142,7 @@ class Situations:
         self.all: list[Situation] = []
         agreement = Agreement(history.snapshots[0].files)
         maintenance = [period for period in history.periods if period.step.action.name == "enter_maintenance"]
+        failures = [period for period in history.periods if Effect.VOTING in period.step.action.effect]
 
         for previous, snapshot in zip([history.snapshots[0], *history.snapshots], history.snapshots):
             served = {node: sample.release for node in BALANCERS if (sample := inspection(history, node, snapshot.at))}
@@ -138,7 +150,8 @@ class Situations:
             excluded = frozenset(it.step.node for it in maintenance if it.began <= snapshot.at <= it.ended)
             situation = Situation(snapshot.at, history.plan.layout, set(served), running, snapshot.broken, excluded)
 
-            doubtful = agreement.advance(situation, snapshot.files, served)
+            has_failed_voter = any(period.began <= snapshot.at <= period.ended for period in failures)
+            doubtful = agreement.advance(situation, snapshot.files, served, has_failed_voter)
             self.all.append(replace(situation, excluded=excluded | doubtful))
 
     def around(self, at: float) -> list[Situation]:

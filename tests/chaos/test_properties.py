@@ -131,6 +131,13 @@ class PropertyTests(unittest.TestCase):
         self.assert_violates(after_missed_release(END))
         self.assert_violates(after_missed_release(0.5), "quarantine")
 
+    def test_patched_node_must_take_over_after_a_reboot_but_not_after_a_failure(self) -> None:
+        for absence, patched_at, violated in [("reboot", 1, ["takeover"]), ("reboot", 8, []), ("cut_power", 1, [])]:
+            history = failover(LAN, END, ("roll_out_release", "lb-b", patched_at, END), (absence, "lb-b", 6, 10))
+            during(history, patched_at, END, lambda snapshot: snapshot.files.update({"lb-b": 1}))
+            during(history, 6, 10, lambda snapshot: snapshot.daemons.pop("lb-b"))
+            self.assert_violates(history, *violated)
+
     def test_rejoined_node_with_same_files_must_take_over(self) -> None:
         history = failover(LAN, END, ("edit_without_reload", "lb-a", 1, 2), ("kill_daemon", "lb-b", 6, 10))
         during(history, 1, END, lambda it: it.files.update(dict.fromkeys(BALANCERS, 1)))
