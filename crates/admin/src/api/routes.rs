@@ -434,6 +434,13 @@ async fn page() -> Response {
     (headers, Html(include_str!("page.html"))).into_response()
 }
 
-async fn runbook() -> Response {
-    ([(header::CONTENT_SECURITY_POLICY, PAGE_POLICY)], Html(super::runbook::html())).into_response()
+async fn runbook(headers: HeaderMap) -> Response {
+    let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    let page = match accepted.is_some_and(|types| types.contains("text/html")) {
+        true => super::runbook::rendered(),
+        false => super::runbook::preformatted(),
+    };
+
+    let headers = [(header::CONTENT_SECURITY_POLICY, PAGE_POLICY), (header::VARY, "accept")];
+    (headers, Html(page)).into_response()
 }

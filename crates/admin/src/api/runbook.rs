@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
 const RUNBOOK: &str = include_str!("../../../../docs/runbook.md");
 
 const HEAD: &str = "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">\
@@ -9,8 +11,40 @@ const HEAD: &str = "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">\
     <style>:root { color-scheme: light dark; } :target { background: #e5b04b66; }</style>\
     <pre style=\"white-space: pre-wrap; overflow-wrap: anywhere\">";
 
+/// The runbook for browsers. The daemon serves no other page of the manual, so a link to one becomes a citation.
+pub(super) fn rendered() -> String {
+    let mut events = Vec::new();
+    let mut cited_path = None;
+
+    for (mut event, range) in Parser::new_ext(RUNBOOK, Options::ENABLE_TABLES).into_offset_iter() {
+        if let Event::Start(Tag::Heading { id, .. }) = &mut event {
+            *id = RUNBOOK.get(range).map(|heading| anchor(heading).into());
+        }
+
+        if let Event::Start(Tag::Link { dest_url, .. }) = &event
+            && !dest_url.starts_with('#')
+        {
+            cited_path = Some(path_in_manual(dest_url));
+        } else if let Some(path) = cited_path.take_if(|_| event == Event::End(TagEnd::Link)) {
+            events.push(Event::InlineHtml(" <cite>[".into()));
+            events.push(Event::Text(path.into()));
+            events.push(Event::InlineHtml("]</cite>".into()));
+        } else {
+            events.push(event);
+        }
+    }
+
+    let mut page = include_str!("runbook.html").to_owned();
+    pulldown_cmark::html::push_html(&mut page, events.into_iter());
+    page
+}
+
+fn path_in_manual(link: &str) -> String {
+    link.strip_prefix("../").map_or_else(|| format!("docs/{link}"), str::to_owned)
+}
+
 /// The runbook as preformatted text. Each section heading has the anchor that Markdown renderers give it.
-pub(super) fn html() -> String {
+pub(super) fn preformatted() -> String {
     let mut page = HEAD.to_owned();
     for line in RUNBOOK.lines() {
         let text = line.replace('&', "&amp;").replace('<', "&lt;");
@@ -36,13 +70,29 @@ mod tests {
 
     #[test]
     fn every_alarm_status_and_alert_has_a_section() {
-        let page = html();
+        let pages = [rendered(), preformatted()];
         let alarms = AlarmName::all().map(|alarm| alarm.as_str().to_owned());
         let levels = Level::ALL.map(|level| format!("status-{}", level.as_str()));
         let rules = include_str!("../../../../config/prometheus/vipward.rules.yml");
         let links = rules.split("/runbook#").skip(1).filter_map(|rest| rest.split('\'').next());
         for anchor in alarms.chain(levels).chain(links.map(str::to_owned)) {
-            assert!(page.contains(&format!("id=\"{anchor}\"")), "the runbook has no #{anchor}");
+            let id = format!("id=\"{anchor}\"");
+            assert!(pages.iter().all(|page| page.contains(&id)), "the runbook has no #{anchor}");
         }
+    }
+
+    #[test]
+    fn every_link_of_the_rendered_page_has_a_target() {
+        let page = rendered();
+        let (_, body) = page.split_once("</nav>").unwrap();
+        let links: Vec<_> =
+            body.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+
+        assert_eq!(links.len(), RUNBOOK.matches("](#").count());
+        for link in links {
+            let anchor = link.strip_prefix('#').unwrap();
+            assert_eq!(body.matches(&format!("id=\"{anchor}\"")).count(), 1, "{link}");
+        }
+        assert!(body.contains("<cite>[docs/replace.md") && !body.contains("]("));
     }
 }
