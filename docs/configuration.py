@@ -32,6 +32,7 @@ KINDS = {
     "path": "path",
     "url": "URL",
     "socket": "`IP:port`",
+    "admin-listen": "`IP:port` or `self:port`",
     "ip": "IP address",
     "duration": "duration",
     "grace": "`\"auto\"` or duration",

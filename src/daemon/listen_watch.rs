@@ -1,4 +1,5 @@
-//! Checks that the node's link addresses are configured on this machine. They can appear after startup, or change.
+//! Checks that this machine has the addresses of the node's links and of `admin.listen`. They can appear after startup,
+//! or change.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::identity::{NodeIdentity, own_addresses};
 /// The time between checks, and before the first one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reports the missing link addresses to the core whenever they change. Runs until the core stops.
+/// Reports the missing addresses to the core whenever they change. Runs until the core stops.
 pub(super) async fn watch(identified: NodeIdentity, inputs: mpsc::Sender<Input>) {
     let NodeIdentity { config, name, .. } = &identified;
     let Ok((_, me)) = config.node(name) else { return };

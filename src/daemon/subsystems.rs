@@ -385,7 +385,12 @@ async fn spawn_admin(daemon: &Daemon, handler: &Arc<AdminHandler>) -> Result<(),
 
     let socket = api::bind_unix(&config.socket).await?;
     super::socket_link::create(&config.socket);
-    let listener = api::bind_tcp(config.listen).await?;
+    let (_, node) = daemon
+        .identified
+        .config
+        .node(&daemon.identified.name)
+        .map_err(|error| RunError::Usage(error.to_string()))?;
+    let listener = api::bind_tcp(config.listen.on(node)).await?;
 
     context.spawn(answers);
     let operators = api::operator_routes(handle.clone());

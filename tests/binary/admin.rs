@@ -1,9 +1,11 @@
 //! The read-only HTTP API on `admin.listen`.
 
+use std::net::SocketAddr;
+
 use serde_json::Value;
 
 use crate::daemon::assert_whole;
-use crate::fixture::{Cluster, Plan, WITNESS, get, request, stream, wait_until};
+use crate::fixture::{Cluster, Plan, WITNESS, get, request, stream, vipward, wait_for, wait_until};
 
 /// The metric names that dashboards may depend on.
 const METRICS: [&str; 20] = [
@@ -28,6 +30,53 @@ const METRICS: [&str; 20] = [
     "vipward_loop_stall_seconds",
     "vipward_credentials_expiry_seconds",
 ];
+
+#[test]
+fn self_listens_only_on_the_nodes_first_link_address() {
+    let plan = Plan::new().with("ADMIN", "self:7455");
+    let _cloud = plan.start_cloud();
+    let address = |node| SocketAddr::new(plan.link(node).ip(), 7455);
+    let _daemons = [0, WITNESS].map(|node| plan.start_node(node));
+
+    for (node, name) in [(0, "lb-a"), (WITNESS, "witness")] {
+        let status = wait_for("the status", || get(address(node), "/v1/status"));
+        assert_eq!(status.json()["node"], name);
+        assert_eq!(
+            request(address(node), "POST", "/v1/switchover", &[], b"{}").unwrap().status,
+            404
+        );
+    }
+    assert!(get(address(1), "/v1/status").is_none());
+}
+
+#[test]
+fn a_listen_address_of_a_different_machine_raises_an_alarm() {
+    let plan = Plan::new().with("ADMIN", "192.0.2.1:7401");
+    let _cloud = plan.start_cloud();
+    let _daemon = plan.start_node(0);
+
+    let socket = plan.path("lb-a").join("admin.sock");
+    wait_until("the alarm", || {
+        let status = vipward(["status", "--json", "--socket", socket.to_str().unwrap()]).stdout;
+        status.contains("link-address")
+            && status.contains("admin.listen: 192.0.2.1 is not an address")
+    });
+}
+
+#[test]
+fn only_a_browser_gets_the_rendered_runbook() {
+    let plan = Plan::new();
+    let _cloud = plan.start_cloud();
+    let _daemon = plan.start_node(0);
+
+    for (accept, is_rendered) in [("text/html,*/*;q=0.8", true), ("*/*", false)] {
+        let headers = [("Accept".to_owned(), accept.to_owned())];
+        let fetch = || request(plan.admin(0), "GET", "/runbook", &headers, b"").ok();
+        let reply = wait_for("the runbook", fetch);
+        assert_eq!(reply.text().contains("<h3 id=\"no-standby\">"), is_rendered);
+        assert_eq!(reply.text().contains("### `no-standby`"), !is_rendered);
+    }
+}
 
 #[test]
 fn the_health_readiness_status_and_master_routes_follow_their_contract() {

@@ -276,7 +276,21 @@ pub fn missing_addresses(
         );
         config.problem(&key, message)
     };
-    missing.map(problem).collect()
+    let mut problems: Vec<_> = missing.map(problem).collect();
+
+    // With `self`, the link's problem already names the address.
+    if let crate::AdminListen::Address(address) = config.admin.listen
+        && absent(address.ip())
+    {
+        let message = format!(
+            "{} is not an address of this machine, which has {host_addresses}, so its metrics and status \
+             page are unreachable; set \"self:{}\", and restart the daemon",
+            address.ip(),
+            address.port()
+        );
+        problems.push(config.problem("admin.listen", message));
+    }
+    problems
 }
 
 /// Reports each peer or admin address of the node `me` that cannot be bound. The ports are bound briefly, so call this
@@ -284,7 +298,7 @@ pub fn missing_addresses(
 #[must_use]
 pub fn port_problems(config: &Config, me: &Node) -> Vec<ConfigProblem> {
     me.listens()
-        .chain([("admin.listen".to_owned(), config.admin.listen)])
+        .chain([("admin.listen".to_owned(), config.admin.listen.on(me))])
         .filter_map(|(path, address)| Some(config.locations.problem(&path, port_fault(address)?)))
         .collect()
 }

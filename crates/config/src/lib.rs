@@ -19,6 +19,7 @@
 //! * `vips`: the configured VIPs, and checks that connect to one.
 //! * `host`: checks against the local host.
 
+mod admin_listen;
 mod alibaba;
 mod changes;
 mod core;
@@ -50,6 +51,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+pub use admin_listen::AdminListen;
 pub use changes::KeyChange;
 pub use drill_id::drill_id;
 pub use effective::{EffectiveConfig, RenderError, load_effective};

@@ -24,6 +24,7 @@ pub(super) enum Kind {
     Path,
     Url,
     Socket,
+    AdminListen,
     Ip,
     Duration,
     Grace,
@@ -53,6 +54,7 @@ impl Kind {
             Self::Path => Err("is not a valid path".to_owned()),
             Self::Url => url_fault(text),
             Self::Socket => socket_fault(text),
+Self::AdminListen => text.parse::<crate::AdminListen>().map(drop),
             Self::Ip => text.parse::<IpAddr>().map(drop).map_err(|_| {
                 "is not an IP address; write it like \"10.0.1.50\" or \"2001:db8:0:1::50\", without a \
                  prefix length or brackets"
@@ -122,7 +124,7 @@ fn url_fault(text: &str) -> Result<(), String> {
     }
 }
 
-fn socket_fault(text: &str) -> Result<(), String> {
+pub(super) fn socket_fault(text: &str) -> Result<(), String> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.port() == 0 => Err("has port 0; use a port from 1 to 65535".into()),
         Ok(_) => Ok(()),

@@ -12,6 +12,7 @@ use vipward_core::{
 use vipward_manifest::{Locator, Patterns};
 use vipward_sys::http::HttpTarget;
 
+use super::admin_listen::AdminListen;
 use super::lvs::LvsService;
 use super::problem::{ConfigProblem, KeyLocations};
 use super::scalars::Destination;
@@ -542,7 +543,7 @@ pub struct Admin {
     /// The path of the Unix socket for operator commands.
     pub socket: PathBuf,
     /// The address of the read-only HTTP listener.
-    pub listen: SocketAddr,
+    pub listen: AdminListen,
     /// Additional host names that the HTTP listener accepts.
     pub hosts: Vec<String>,
 }

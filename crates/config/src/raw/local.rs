@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::admin_listen::AdminListen;
 use crate::scalars::{Kind, Size};
 
 /// `[admin]`
@@ -15,9 +16,9 @@ pub(crate) struct RawAdmin {
     /// The Unix socket for operator commands. Its file permissions control access.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub socket: PathBuf,
-    /// The read-only HTTP API's address.
-    #[schemars(extend("x-kind" = Kind::Socket))]
-    pub listen: SocketAddr,
+    /// The read-only HTTP API's address. `self` stands for the address that this node binds for its first link.
+    #[schemars(with = "String", extend("x-kind" = Kind::AdminListen))]
+    pub listen: AdminListen,
     /// Host names that the HTTP API accepts in the Host header, besides IP addresses and the node's name. If the list
     /// is empty, the header is checked only in requests from this machine.
     pub hosts: Vec<String>,
@@ -27,7 +28,7 @@ impl Default for RawAdmin {
     fn default() -> Self {
         Self {
             socket: PathBuf::from("/run/vipward/admin.sock"),
-            listen: SocketAddr::from(([127, 0, 0, 1], 7401)),
+            listen: AdminListen::Address(SocketAddr::from(([127, 0, 0, 1], 7401))),
             hosts: Vec::new(),
         }
     }

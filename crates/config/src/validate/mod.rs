@@ -314,13 +314,13 @@ fn admin(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Admi
 
     // A group without addresses relies on external health checks of this port.
     let checked = raw.groups.iter().flatten().any(|group| group.addresses.is_empty());
-    if listen.ip().is_unspecified() && !checked {
+    if nodes.iter().any(|node| listen.on(node).ip().is_unspecified()) && !checked {
         diagnostics.warn(
             "admin.listen",
             format!(
                 "{listen} exposes the status, journal and metrics on every interface; bind the \
-                 address that your monitoring uses, and restrict access with a security group \
-                 or firewall"
+                 address that your monitoring uses (docs/monitoring.md), and restrict access \
+                 with a security group or firewall"
             ),
         );
     }
@@ -336,11 +336,12 @@ fn admin(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Admi
         );
     }
 
-    let clash = |link: &&SocketAddr| {
-        let all = listen.ip().is_unspecified() || link.ip().is_unspecified();
-        link.port() == listen.port() && (all || link.ip() == listen.ip())
-    };
     for node in nodes {
+        let ip = listen.on(node).ip();
+        let clash = |link: &&SocketAddr| {
+            let all = ip.is_unspecified() || link.ip().is_unspecified();
+            link.port() == listen.port() && (all || link.ip() == ip)
+        };
         if let Some(link) = node.bind_addresses().iter().find(clash) {
             diagnostics.error(
                 "admin.listen",
