@@ -34,6 +34,7 @@ MAX_COMMANDS_PER_NODE = 3
 FROZEN_SECONDS = 5
 REQUEST_INTERVAL = 0.01
 TIMEOUT = 120
+SCREEN_LINES = 24
 TOKEN = re.compile(r"-----BEGIN VIPWARD JOIN TOKEN-----.*-----END VIPWARD JOIN TOKEN-----", re.S)
 REFRESH_DROP_IN = "/etc/systemd/system/refresh-policy-routes@.service.d/vipward.conf"
 
@@ -109,6 +110,8 @@ class User:
             if token := TOKEN.search(screen):
                 require(not self.token, f"{name} displayed the pasted token")
                 self.token = token[0].replace("\r", "")
+                steps = screen[token.end() :].partition("Next steps")[2]
+                require("--join" in steps and len(steps.splitlines()) <= SCREEN_LINES, f"init ended with: {steps}")
 
     def type_in(self, machine: Machine, command: str) -> str:
         """Runs a command on a terminal, pastes the token if it asks for one, and returns the screen."""

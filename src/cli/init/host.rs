@@ -13,7 +13,8 @@ use crate::cli::block_on;
 use crate::daemon::NodeIdentity;
 use crate::site::{Ports, fit};
 
-/// The facts that determine the dialogue's defaults and the warnings. Empty if the machine is not a node.
+/// The facts that determine the dialogue's defaults and the warnings. Empty if the machine is not a node, and
+/// runs no load balancer.
 #[derive(Debug, Default)]
 pub(super) struct HostFacts {
     /// The load balancer that is running.
@@ -28,14 +29,18 @@ pub(super) struct HostFacts {
 }
 
 impl HostFacts {
-    pub(super) fn read(target: &Target) -> Self {
-        if !target.is_node() {
+    pub(super) fn read(target: &Target, has_dialogue: bool) -> Self {
+        if !target.is_node() && !has_dialogue {
             return Self::default();
         }
 
         let (mut found, any) = (Discovery::run(), [Ipv4Addr::UNSPECIFIED.into()]);
         fit::trace_published_ports(&mut found, None);
         let running = fit::choose(&found, None, None, &any);
+        if !target.is_node() && running.is_none() {
+            return Self::default();
+        }
+
         let has_two_programs =
             running.is_some_and(|first| fit::second_program(&found, first, &any).is_some());
 

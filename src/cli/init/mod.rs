@@ -36,6 +36,7 @@ use vipward_transport::Keys;
 
 use self::host::HostFacts;
 use self::install::{CONFIG_FILE, Installation, KEY_FILE, SYSTEM_DIRECTORY, Target};
+use self::next_steps::Guidance;
 use self::options::ClusterArgs;
 use self::plan::Plan;
 use self::service::Service;
@@ -105,7 +106,7 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
         files::require_absent(&target.path(file)).map_err(Failure::Failed)?;
     }
 
-    let host = HostFacts::read(&target);
+    let host = HostFacts::read(&target, !missing.is_empty());
     questions::complete(&mut cluster, &host, &mut io::stdin().lock(), &mut io::stderr())
         .map_err(Failure::Usage)?;
     if cluster.lacks_client_subnets() {
@@ -140,15 +141,16 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     installation.warnings.retain(|it| !plan.service.warnings.contains(it));
     installation.warnings.append(&mut plan.service.warnings);
 
-    let mut steps = Vec::from_iter(plan.service.summary.clone().filter(|_| !json));
-    steps.extend(next_steps::preparations(&plan, &prerequisites, &target.path(POLICY_FILE)));
-    steps.extend(dns::step(&config));
     // Redirected output often ends in a log, which must not contain the key.
-    let shown = (io::stdout().is_terminal() && !json).then(|| token.encode());
-    let name = installation.node.as_ref().map(|it| it.name.as_str());
-    steps.push(next_steps::join(&plan, name, dir.as_deref(), shown.as_deref()));
-    steps.extend(next_steps::recommendations(&plan));
-    finish(&installation, &host, steps, start, json)
+    let token = (io::stdout().is_terminal() && !json).then(|| token.encode());
+    let name = installation.node.as_ref().map(|node| node.name.as_str());
+    let mut steps = next_steps::preparations(&plan, &prerequisites, &target.path(POLICY_FILE));
+    steps.extend(dns::step(&config));
+    steps.push(next_steps::join(&plan, name, dir.as_deref(), token.is_some()));
+
+    let recommendations = next_steps::recommendations(&plan);
+    let guidance = Guidance { token, summary: plan.service.summary, recommendations, steps };
+    finish(&installation, &host, guidance, start, json)
 }
 
 fn join(InitArgs { start, dir, json, .. }: InitArgs) -> Result<Exit, Failure> {
@@ -157,8 +159,8 @@ fn join(InitArgs { start, dir, json, .. }: InitArgs) -> Result<Exit, Failure> {
     let installation = target.install(&token, None)?;
 
     let config = install::validate(&token).map_err(Failure::Usage)?;
-    let steps = Vec::from_iter(dns::step(&config));
-    let exit = finish(&installation, &HostFacts::read(&target), steps, start, json)?;
+    let guidance = Guidance { steps: Vec::from_iter(dns::step(&config)), ..Guidance::default() };
+    let exit = finish(&installation, &HostFacts::read(&target, false), guidance, start, json)?;
 
     // The first node omits this, because it starts before the IAM policy is applied.
     for warning in installation.node.iter().filter(|_| start).flat_map(preflight::warnings) {
@@ -167,38 +169,40 @@ fn join(InitArgs { start, dir, json, .. }: InitArgs) -> Result<Exit, Failure> {
     Ok(exit)
 }
 
-/// Prints the next steps, which remain valid if the service then fails to start.
+/// Starts the service if requested, and ends with the next steps, which remain valid if it fails to start.
 fn finish(
     Installation { node, files, warnings }: &Installation,
     host: &HostFacts,
-    mut steps: Vec<String>,
+    mut guidance: Guidance,
     start: bool,
     json: bool,
 ) -> Result<Exit, Failure> {
     let node = node.as_ref();
     let commands = node.map(|it| system::start_commands(&it.config, it.me)).unwrap_or_default();
-    steps.extend(node.map(|it| next_steps::on_this_node(&it.name, &commands, start)));
+    guidance.steps.extend(node.map(|node| next_steps::on_this_node(&node.name, &commands, start)));
 
-    let mut printed = Exit::Done;
     if !json {
-        let written: String = files.iter().map(|path| format!("Wrote {path}\n")).collect();
-        printed = print::out(format_args!("{written}\n{}", steps.join("\n\n")));
+        // If stdout fails, so does the printing of the steps.
+        let _ = print::out(guidance.introduction(files));
     }
-    for warning in warnings.iter().cloned().chain(node.iter().flat_map(|it| host.warnings(it))) {
+    let mut warnings = warnings.clone();
+    warnings.extend(node.iter().flat_map(|node| host.warnings(node)));
+    for warning in &warnings {
         print::err(format_args!("warning: {warning}"));
     }
 
-    if start {
-        system::run(&commands)?;
+    let started = if start { system::run(&commands) } else { Ok(()) };
+    if !json {
+        let printed = print::out(guidance.conclusion(!warnings.is_empty()));
+        return started.map(|()| printed);
     }
 
-    if json {
-        let name = node.map(|it| &it.name);
-        printed = print::json(
-            &serde_json::json!({ "ok": true, "node": name, "files": files, "next_steps": steps }),
-        );
-    }
-    Ok(printed)
+    started?;
+    let name = node.map(|node| &node.name);
+    let steps: Vec<_> = guidance.steps.iter().chain(&guidance.recommendations).collect();
+    Ok(print::json(
+        &serde_json::json!({ "ok": true, "node": name, "files": files, "next_steps": steps }),
+    ))
 }
 
 fn print_token(directory: &Path) -> Result<Exit, Failure> {

@@ -9,6 +9,48 @@ use super::system;
 use super::values::Balancer;
 use crate::cli::prerequisites::Prerequisites;
 
+/// What `init` reports to the operator.
+#[derive(Default)]
+pub(super) struct Guidance {
+    /// The join token, if it is displayed.
+    pub(super) token: Option<String>,
+    /// What discovery has found.
+    pub(super) summary: Option<String>,
+    pub(super) recommendations: Option<String>,
+    /// What the operator must do, in order.
+    pub(super) steps: Vec<String>,
+}
+
+impl Guidance {
+    /// Everything except the steps. The token fills a screen, so it comes first.
+    pub(super) fn introduction(&self, files: &[String]) -> String {
+        let written: Vec<_> = files.iter().map(|path| format!("Wrote {path}")).collect();
+        let paragraphs = [
+            self.token.clone(),
+            Some(written.join("\n")),
+            self.summary.clone(),
+            self.recommendations.clone(),
+        ];
+        paragraphs.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
+    }
+
+    /// The numbered steps, without blank lines, so that they fit on the last screen.
+    pub(super) fn conclusion(&self, has_warnings: bool) -> String {
+        if self.steps.is_empty() {
+            return String::new();
+        }
+
+        let heading = if has_warnings {
+            "Next steps (first read the warnings above):"
+        } else {
+            "Next steps:"
+        };
+        let steps: Vec<_> =
+            (1..).zip(&self.steps).map(|(number, step)| format!("{number}. {step}")).collect();
+        format!("\n{heading}\n{}", steps.join("\n"))
+    }
+}
+
 /// The preparations outside vipward.
 pub(super) fn preparations(
     plan: &Plan,
@@ -48,31 +90,31 @@ pub(super) fn recommendations(plan: &Plan) -> Option<String> {
         .then(|| format!("Recommended, but not enabled:\n  {}", missing.join("\n  ")))
 }
 
-/// How to configure the nodes other than `me`. Without `token`, the step names the command that prints it.
+/// How to configure the nodes other than `me`. Unless the token is displayed, the step names the command that prints it.
 pub(super) fn join(
     plan: &Plan,
     me: Option<&str>,
     directory: Option<&Path>,
-    token: Option<&str>,
+    is_token_displayed: bool,
 ) -> String {
     let others =
         plan.balancers.iter().chain(&plan.witness).filter(|it| Some(it.name.as_str()) != me);
     let others: Vec<String> = others.map(|it| format!("{} ({})", it.name, it.link.ip())).collect();
 
-    let source = match (token, directory) {
-        (Some(token), _) => {
-            format!("Paste this token. It contains the cluster key, so keep it secret.\n{token}")
+    let source = match (is_token_displayed, directory) {
+        (true, _) => {
+            "Paste the join token above. It contains the cluster key, so keep it secret.".to_owned()
         }
-        (None, None) => {
+        (false, None) => {
             "It reads the output of `sudo vipward init --print-token` from stdin.".to_owned()
         }
-        (None, Some(directory)) => format!(
+        (false, Some(directory)) => format!(
             "It reads the output of `vipward init --print-token --dir {}` from stdin.",
             shell_word(&directory.to_string_lossy())
         ),
     };
 
-    format!("On {}, run:\n  sudo vipward init --join --start\n{source}", others.join(", "))
+    format!("On {}, run:\n  sudo vipward init --join --start\n  {source}", others.join(", "))
 }
 
 /// The remaining commands on the node `me`.
