@@ -56,7 +56,7 @@ pub(super) async fn wait(
     let started = Instant::now();
     let mut checks_since = started;
     let left = || limit.saturating_sub(started.elapsed());
-    let mut safe_since = None;
+    let (mut safe_since, mut responding_since) = (None, None);
     let (mut announced, mut notes) = (Vec::new(), Vec::new());
 
     let unmet = loop {
@@ -66,6 +66,8 @@ pub(super) async fn wait(
                 Err(error) => return report_client_error(&error),
             };
 
+        let has_daemon = unmet.iter().all(|unmet| unmet.condition != Condition::Daemon);
+        responding_since = has_daemon.then(|| responding_since.unwrap_or_else(Instant::now));
         safe_since = unmet.is_empty().then(|| safe_since.unwrap_or_else(Instant::now));
         let awaits_checks = unmet.iter().any(|it| it.condition == Condition::Checks)
             && checks_since.elapsed() < MIN_RESPONSE_TIMEOUT;
@@ -75,7 +77,6 @@ pub(super) async fn wait(
         if has_expired || safe_since.is_some_and(|since| since.elapsed() >= STABLE_PERIOD) {
             let time_limit = left().max(PREFLIGHT_PERIOD);
             let client = Client::new(&daemon.socket());
-            let has_daemon = unmet.iter().all(|unmet| unmet.condition != Condition::Daemon);
             if has_daemon && !allowed.unloaded {
                 unmet.extend(loaded::unmet(&client, time_limit).await);
             }
@@ -99,9 +100,11 @@ pub(super) async fn wait(
             }
         }
 
+        // A daemon that has just started has seen neither its files nor its peers, so its advice would be premature.
+        let is_premature = responding_since.is_some_and(|since| since.elapsed() < STABLE_PERIOD);
         // Messages contain countdowns, so progress is printed once for each condition.
         for Unmet { condition, message } in unmet {
-            if !announced.contains(&condition) {
+            if !is_premature && !announced.contains(&condition) {
                 announced.push(condition);
                 print::err(format_args!("waiting: {message}"));
             }
