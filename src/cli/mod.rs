@@ -60,7 +60,7 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Demonstrate a failover with a temporary cluster on this machine.
+    /// Demonstrate a failover and the consistency check with a temporary cluster on this machine.
     Demo(DemoArgs),
     /// Run a simulated EC2 API, with faults that can be changed at run time.
     SimulatedCloud(SimulatedCloudArgs),

@@ -5,12 +5,14 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+
+use super::web_config;
 
 /// The only variables that a daemon inherits. Others, such as `AWS_IGNORE_CONFIGURED_ENDPOINT_URLS`, could direct it to
 /// real services.
@@ -25,6 +27,8 @@ pub struct HostSpec {
     pub name: String,
     /// The address of the web service. A witness's service is unused.
     pub service: SocketAddr,
+    /// The directory with the web server's configuration, if it has one. The daemon then runs in that directory.
+    pub web_directory: Option<PathBuf>,
     /// The path of the daemon's configuration file.
     pub config: PathBuf,
     /// The file to which the daemon's stderr is appended.
@@ -51,6 +55,7 @@ impl Host {
     pub fn start(spec: HostSpec) -> anyhow::Result<Self> {
         let mut service = Command::new(&spec.program)
             .args(["demo-service", "--name", &spec.name, "--listen", &spec.service.to_string()])
+            .args(spec.web_directory.iter().map(|directory| directory.join(web_config::NAME)))
             .stdin(Stdio::piped()) // The host detects the demo's exit when this pipe closes.
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -80,6 +85,9 @@ impl Host {
         command.args(["run", "--config"]).arg(&spec.config).args(["--node", &spec.name]);
         for listen in &spec.listen_links {
             command.args(["--listen-link", &listen.to_string()]);
+        }
+        if let Some(directory) = &spec.web_directory {
+            command.current_dir(directory);
         }
 
         let inherited = INHERITED_VARIABLES.map(|name| Some((name, std::env::var_os(name)?)));
@@ -175,7 +183,7 @@ impl Drop for Host {
 ///
 /// It uses threads and blocking sockets, because it only exists to be killed and frozen. When its stdin closes, the
 /// demo has exited, so it kills its process group.
-pub fn serve(name: &str, listen: SocketAddr) -> anyhow::Result<()> {
+pub fn serve(name: &str, listen: SocketAddr, config: Option<&Path>) -> anyhow::Result<()> {
     let listener = TcpListener::bind(listen)
         .with_context(|| format!("the demo's web service cannot listen on {listen}"))?;
 
@@ -187,13 +195,14 @@ pub fn serve(name: &str, listen: SocketAddr) -> anyhow::Result<()> {
         }
     });
 
-    let answer = format!(
-        "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{name}",
-        name.len()
-    );
     for connection in listener.incoming() {
         // A broken connection does not stop the service.
         let Ok(mut connection) = connection else { continue };
+        let headers = config.map(web_config::headers).unwrap_or_default();
+        let answer = format!(
+            "HTTP/1.1 200 OK\r\n{headers}Content-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{name}",
+            name.len()
+        );
         let _ = answer_one(&mut connection, answer.as_bytes());
     }
     Ok(())

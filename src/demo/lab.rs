@@ -20,7 +20,7 @@ use vipward_transport::Keys;
 use super::client::Client;
 use super::forward::Forwarder;
 use super::host::{Host, HostSpec};
-use super::rejoin;
+use super::{rejoin, web_config};
 
 /// The host names, by index: two load balancers and a witness.
 pub const HOST_NAMES: [&str; 3] = ["lb-a", "lb-b", "witness"];
@@ -57,6 +57,8 @@ pub struct LabSettings {
     pub realtime: bool,
     /// The number of files that the consistency check compares, in addition to vipward's own configuration.
     pub compared_files: usize,
+    /// Whether each web server has its own configuration file, which is compared instead of those files.
+    pub has_web_config: bool,
     /// Enables TLS on the links: a directory with `ca.pem`, and `NAME.pem` and `NAME.key` for each host.
     pub certificates: Option<PathBuf>,
     /// Replaces the witness with a storage arbiter that has this latency.
@@ -87,6 +89,7 @@ impl LabSettings {
             forwarded: false,
             realtime: true,
             compared_files: 0,
+            has_web_config: false,
             certificates: None,
             arbiter: None,
             groups: elastic_ip_group(ALLOCATION_ID),
@@ -392,6 +395,9 @@ pub(super) fn start_host(
     let config = directory.join(format!("{name}.toml"));
     std::fs::write(&config, config_text(settings, plan, directory, host, ids))
         .context("cannot write a host's configuration")?;
+    if settings.has_web_config {
+        web_config::write(&state, web_config::INITIAL)?;
+    }
 
     let service_port = if settings.forwarded { INNER_SERVICE_PORT } else { SERVICE_PORT };
     let mut environment: BTreeMap<&str, &str> = BTreeMap::from([
@@ -410,6 +416,7 @@ pub(super) fn start_host(
         program: settings.program.clone(),
         name: name.into(),
         service: plan.at(host, service_port),
+        web_directory: settings.has_web_config.then_some(state),
         config,
         log: directory.join(format!("{name}.log")),
         environment: environment.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect(),
@@ -458,6 +465,11 @@ fn config_text(
     let [a, b, witness] = [0, 1, 2].map(|host| plan.at(host, LINK_PORT));
 
     let consistency = match settings.compared_files {
+        _ if settings.has_web_config => format!(
+            "[consistency]\nfiles = [\"{}{}\"]\n",
+            web_config::DAEMON_DIRECTORY,
+            web_config::NAME
+        ),
         0 => String::new(),
         _ => format!("[consistency]\nfiles = [\"{directory}/compared/*\"]\n"),
     };

@@ -16,6 +16,7 @@ mod rejoin;
 mod timeline;
 pub mod trial;
 mod vip;
+mod web_config;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use lab::{HOST_NAMES, Lab, LabSettings};
+use rejoin::Difference;
 use trial::{Fault, Trial};
 use vipward_sim_cloud::{Faults, Profile};
 
@@ -31,9 +33,10 @@ use vipward_sim_cloud::{Faults, Profile};
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct DemoArgs {
-    /// The fault to inject into the master.
-    #[arg(long, value_enum, default_value = "crash")]
-    fault: FaultArg,
+    /// The fault to inject into the master. Default: a crash, after which the master returns with an outdated web
+    /// server configuration; with --json, only the crash.
+    #[arg(long, value_enum)]
+    fault: Option<FaultArg>,
     /// The speed of the simulated cloud.
     #[arg(long, value_enum, default_value = "realistic")]
     cloud: Profile,
@@ -72,6 +75,8 @@ pub struct DemoServiceArgs {
     /// Where it listens.
     #[arg(long)]
     listen: SocketAddr,
+    /// Its configuration file, which it reads for each request.
+    config: Option<PathBuf>,
 }
 
 /// Runs the web service of a demo host. This implements the hidden `demo-service` command.
@@ -80,7 +85,7 @@ pub struct DemoServiceArgs {
 ///
 /// If the service cannot listen on its address.
 pub fn serve(args: &DemoServiceArgs) -> anyhow::Result<()> {
-    host::serve(&args.name, args.listen)
+    host::serve(&args.name, args.listen, args.config.as_deref())
 }
 
 /// Runs the demo. After an injected fault, returns whether the address moved exactly once and is served again.
@@ -101,11 +106,12 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
         return keep::run(program, args.cloud, args.resources.as_deref()).await.map(|()| true);
     }
 
-    let fault = match args.fault {
-        FaultArg::Crash => Fault::Crash,
-        FaultArg::Freeze => Fault::Freeze,
-        FaultArg::Partition => Fault::Partition,
-        FaultArg::Rejoin => Fault::Rejoin,
+    let (fault, difference) = match args.fault {
+        None if !args.json => (Fault::Crash, Some(Difference::WebConfig)),
+        None | Some(FaultArg::Crash) => (Fault::Crash, None),
+        Some(FaultArg::Freeze) => (Fault::Freeze, None),
+        Some(FaultArg::Partition) => (Fault::Partition, None),
+        Some(FaultArg::Rejoin) => (Fault::Rejoin, Some(Difference::Settings)),
     };
     let tell = |text: &str| {
         if !args.json {
@@ -120,6 +126,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
     let settings = LabSettings {
         profile: args.cloud,
         forwarded: fault == Fault::Partition,
+        has_web_config: difference == Some(Difference::WebConfig),
         ..LabSettings::new(program)
     };
     tell("  … starting three daemons and a simulated EC2 API on loopback, with 100 ms heartbeats");
@@ -134,11 +141,11 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
     tell(&format!("  … injecting the fault: {} of {name}, the master", befalls.as_str()));
     let mut trial = trial::run(&lab, master, fault).await?;
 
-    if fault == Fault::Rejoin {
+    if let Some(difference) = difference {
         if !args.json {
             print(&trial, false)?;
         }
-        trial.rejoin = Some(rejoin::run(&mut lab, master, &tell).await?);
+        trial.rejoin = Some(rejoin::run(&mut lab, master, difference, &tell).await?);
         tell(&rejoin_summary(&trial));
         if !args.json {
             return Ok(trial.passed());
@@ -173,9 +180,10 @@ fn print(trial: &Trial, json: bool) -> anyhow::Result<()> {
 fn rejoin_summary(trial: &Trial) -> String {
     let Some(rejoin) = &trial.rejoin else { return String::new() };
     let (old, new) = (&trial.old_master, trial.new_master.as_deref().unwrap_or("no node"));
-    let sign = if rejoin.passed() { "✔" } else { "✘" };
+    let (sign, style) =
+        if rejoin.passed() { ("✔", timeline::NEW) } else { ("✘", timeline::LOST) };
     format!(
-        "\n  {sign} {new} kept serving: {} requests lost and {} API calls since {old} returned",
+        "  {style}{sign} {new} kept serving: {} requests lost and {} API calls since {old} returned{style:#}",
         rejoin.lost, rejoin.calls
     )
 }

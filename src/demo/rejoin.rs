@@ -1,7 +1,4 @@
-//! The second half of `--fault rejoin`: the crashed master returns with an outdated configuration.
-//!
-//! The file that differs is vipward's own configuration. The demo's hosts share a file system, so it is the only file
-//! of which each host has its own copy.
+//! The second half of the demo: the crashed master returns with an outdated configuration.
 
 use std::time::Duration;
 
@@ -13,7 +10,9 @@ use vipward_sys::clock;
 
 use super::client::REQUEST_INTERVAL;
 use super::lab::{HOST_NAMES, Lab};
+use super::timeline::{NEW, OLD};
 use super::trial::ms;
+use super::{ask, web_config};
 
 /// The lab's `restart_grace`. The crashed master stays down for longer, so it has to pass probation.
 pub(super) const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -52,51 +51,102 @@ impl RejoinResult {
     }
 }
 
+/// What differs on the host that returns.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Difference {
+    /// The new master's web server got a change in the meantime.
+    WebConfig,
+    /// The host's `vipward.toml` was edited. The report includes the daemon's complete messages.
+    Settings,
+}
+
+impl Difference {
+    /// Makes the crashed `host` outdated, and returns a description of that step.
+    fn introduce(self, lab: &Lab, host: usize) -> anyhow::Result<String> {
+        let (name, master) = (name_of(host), name_of(peer_of(host)));
+        match self {
+            Self::WebConfig => {
+                change_web_config(lab, peer_of(host))?;
+                Ok(format!(
+                    "the web server's configuration changes on {master}; {name} then restarts without the change"
+                ))
+            }
+            Self::Settings => {
+                edit(lab, host, CURRENT, OUTDATED)?;
+                Ok(format!("{name} restarts with an outdated configuration: {OUTDATED}"))
+            }
+        }
+    }
+
+    /// Gives `host` the master's configuration, and returns a description of that step.
+    fn repair(self, lab: &Lab, host: usize) -> anyhow::Result<String> {
+        match self {
+            Self::WebConfig => {
+                change_web_config(lab, host)?;
+                Ok(format!(
+                    "{} gets the change (on a real node, `sudo vipward sync` copies it)",
+                    name_of(host)
+                ))
+            }
+            Self::Settings => {
+                edit(lab, host, OUTDATED, CURRENT)?;
+                lab.reload(host)?;
+                Ok("correcting the file and reloading it (SIGHUP)".to_owned())
+            }
+        }
+    }
+}
+
 /// Restarts the crashed `host` with an outdated file, repairs the file, and waits until the host is
 /// ready. `tell` reports each stage.
-pub(crate) async fn run(
+pub(super) async fn run(
     lab: &mut Lab,
     host: usize,
+    difference: Difference,
     tell: &dyn Fn(&str),
 ) -> anyhow::Result<RejoinResult> {
-    let name = HOST_NAMES.get(host).copied().unwrap_or_default();
-    let other = HOST_NAMES.get(1 - host.min(1)).copied().unwrap_or_default();
+    let (name, master) = (name_of(host), name_of(peer_of(host)));
 
-    edit(lab, host, CURRENT, OUTDATED)?;
+    tell(&format!("\n  … {}", difference.introduce(lab, host)?));
     tokio::time::sleep(RESTART_GRACE_PERIOD + Duration::from_millis(500)).await;
-    tell(&format!("  … {name} restarts with an outdated configuration: {OUTDATED}"));
     let back = clock::now();
     lab.restart(host)?;
 
     let (quarantined, status) = reached(lab, host, "quarantined", back).await?;
     let reason = status["standing_reason"].as_str().unwrap_or_default().to_owned();
     let quarantined_ms = ms(quarantined.since(back));
-    tell(&format!("\n  {quarantined_ms:>9.1} ms  {name} is quarantined"));
-    tell(&format!("                {reason}\n"));
-
-    let refusal = ask(lab, host, &["switchover", "web", "--to", name]).await;
-    let refusal = match refusal {
+    let refusal = match ask(lab, host, &["switchover", "web", "--to", name]).await {
         Ok(_) => bail!("the switchover to {name} succeeded despite its quarantine"),
         Err(error) => error.to_string(),
     };
-    tell(&format!("  $ vipward switchover web --to {name}\n  {refusal}\n"));
-    let diff = ask(lab, host, &["diff", other]).await?;
-    tell(&format!("  $ vipward diff {other}\n{}\n", indented(&diff)));
+    tell(&format!(
+        "  {quarantined_ms:>9.1} ms  {name} is quarantined, and a switchover to it is refused"
+    ));
 
-    tell("  … correcting the file and reloading it (SIGHUP)");
+    let diff = ask(lab, host, &["diff", master]).await?.trim_end().to_owned();
+    let shown = match difference {
+        Difference::WebConfig => changed_lines(&diff),
+        Difference::Settings => {
+            tell(&format!(
+                "                {reason}\n\n  $ vipward switchover web --to {name}\n  {refusal}"
+            ));
+            diff.clone()
+        }
+    };
+    tell(&format!("\n  $ vipward diff {master}\n{}\n", indented(&shown)));
+
     let repaired = clock::now();
-    edit(lab, host, OUTDATED, CURRENT)?;
-    lab.reload(host)?;
+    tell(&format!("  … {}", difference.repair(lab, host)?));
 
     let (probation, _) = reached(lab, host, "probation", repaired).await?;
     let probation_ms = ms(probation.since(repaired));
     tell(&format!(
-        "\n  {probation_ms:>9.1} ms  {name} is on probation, and ranks last for {PROBATION_PERIOD:?}"
+        "  {probation_ms:>9.1} ms  {name} is on probation, and ranks last for {PROBATION_PERIOD:?}"
     ));
 
     let (ready, _) = reached(lab, host, "ready", probation).await?;
     let ready_ms = ms(ready.since(probation));
-    tell(&format!("  {ready_ms:>9.1} ms  {name} is ready"));
+    tell(&format!("  {ready_ms:>9.1} ms  {name} is ready to take over again"));
 
     let history = lab.client.history();
     let lost = history.iter().filter(|request| {
@@ -139,28 +189,34 @@ async fn reached(
         }
 
         if clock::now().since(since) > STAGE_TIMEOUT {
-            let name = HOST_NAMES.get(host).copied().unwrap_or_default();
+            let name = name_of(host);
             bail!("{name} did not reach the state {standing} within {STAGE_TIMEOUT:?}");
         }
         tokio::time::sleep(REQUEST_INTERVAL).await;
     }
 }
 
-/// Runs a command against the host's daemon. Returns its stdout, or its stderr as the error.
-async fn ask(lab: &Lab, host: usize, arguments: &[&str]) -> anyhow::Result<String> {
-    let host = lab.hosts.get(host).context("no such host")?;
-    let output = tokio::process::Command::new(&host.spec.program)
-        .args(arguments)
-        .arg("--socket")
-        .arg(host.spec.config.with_extension("").join("admin.sock"))
-        .output()
-        .await
-        .context("cannot run vipward")?;
+fn peer_of(host: usize) -> usize {
+    1 - host.min(1)
+}
 
-    if !output.status.success() {
-        bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
+fn name_of(host: usize) -> &'static str {
+    HOST_NAMES.get(host).copied().unwrap_or_default()
+}
+
+fn change_web_config(lab: &Lab, host: usize) -> anyhow::Result<()> {
+    let directory = lab.hosts.get(host).and_then(|host| host.spec.web_directory.as_ref());
+    web_config::write(directory.context("the host has no web configuration")?, web_config::CHANGED)
+}
+
+/// The file names and the changed lines of a diff, in colour.
+fn changed_lines(diff: &str) -> String {
+    let diff = diff.replace(web_config::DAEMON_DIRECTORY, "");
+    let lines = diff.lines().filter(|line| line.starts_with(['-', '+'])).map(|line| {
+        let style = if line.starts_with('-') { OLD } else { NEW };
+        format!("{style}{line}{style:#}")
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn edit(lab: &Lab, host: usize, from: &str, to: &str) -> anyhow::Result<()> {

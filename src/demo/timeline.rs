@@ -22,9 +22,9 @@ const CELLS: usize = 18;
 /// A response that takes a frozen or isolated master longer than this was sent after it recovered.
 const LATE_THRESHOLD: Duration = Duration::from_millis(10);
 
-const OLD: Style = AnsiColor::Cyan.on_default();
-const NEW: Style = AnsiColor::Green.on_default();
-const LOST: Style = AnsiColor::Red.on_default().bold();
+pub(super) const OLD: Style = AnsiColor::Cyan.on_default();
+pub(super) const NEW: Style = AnsiColor::Green.on_default();
+pub(super) const LOST: Style = AnsiColor::Red.on_default().bold();
 const FAINT: Style = Style::new().dimmed();
 const STRONG: Style = Style::new().bold();
 
@@ -205,6 +205,12 @@ fn summary(text: &mut String, trial: &Trial) -> std::fmt::Result {
             text,
             "  vipward: {own:.1} ms from fault to API call; simulated EC2: {cloud:.1} ms from call to traffic"
         )?;
+        if cloud > own {
+            writeln!(
+                text,
+                "  the outage is the cloud's move, which `seamless` avoids only while the master's host is up"
+            )?;
+        }
     }
 
     let quiet = trial.calls.iter().all(|call| call.node != trial.old_master);

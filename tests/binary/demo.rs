@@ -83,11 +83,33 @@ fn rejoin() {
 }
 
 #[test]
-fn the_text_output_has_a_timeline() {
-    let ran = vipward(["demo"]).exits(0);
-    for word in
-        ["detect", "elect", "claim", "keepalived", "assumed", "client outage", "to API call"]
-    {
-        assert!(ran.stdout.contains(word), "{word} is not in\n{}", ran.stdout);
+fn json_without_a_fault_reports_only_the_crash() {
+    let document = vipward(["demo", "--cloud", "instant", "--json"]).exits(0).json();
+    assert_eq!((&document["fault"], document.get("rejoin")), (&"crash".into(), None));
+}
+
+#[test]
+fn the_plain_demo_shows_a_failover_a_quarantine_and_a_rejoin_on_one_screen() {
+    let screen = vipward(["demo"]).exits(0).stdout;
+    assert!(screen.lines().count() <= 40, "{screen}");
+
+    let mut rest = screen.as_str();
+    for text in [
+        "assumed",
+        "detect",
+        "elect",
+        "claim",
+        "client outage",
+        "to API call",
+        "`seamless`",
+        "keepalived",
+        "is quarantined",
+        ": web.conf",
+        "-add_header Cache-Control max-age=3600;",
+        "+add_header Cache-Control no-store;",
+        "is ready",
+        ": 0 requests lost",
+    ] {
+        (_, rest) = rest.split_once(text).unwrap_or_else(|| panic!("no {text} in\n{screen}"));
     }
 }
