@@ -74,8 +74,8 @@ struct Machine {
     has_changed: bool,
     /// Whether the node had missed a change of the last master that it saw, or the release has changed since.
     is_behind_release: bool,
-    /// The version on disk when the daemon first saw the current load.
-    release: u8,
+    /// The files when the daemon first saw the latest load, or last found them all loaded.
+    at_load: Files,
     /// Whether the peer's daemon has been running together with this node's since these files were scanned.
     is_known_to_peer: bool,
     /// Whether the node stopped cleanly as master, and its peer has not changed since.
@@ -190,7 +190,7 @@ impl State {
 
     fn write(&mut self, node: NodeId, files: Files) {
         let machine = &mut self.machines[node.index()];
-        let previous_load = std::mem::replace(&mut machine.files, files).loaded;
+        machine.files = files;
         if machine.is_down {
             return;
         }
@@ -199,8 +199,8 @@ impl State {
         let passed = machine.has_balancer();
         let scanned = if passed { files } else { Files::applied(files.disk) };
         let before = std::mem::replace(&mut machine.scanned, scanned);
-        if scanned.is_applied() || files.loaded != previous_load {
-            machine.release = scanned.disk;
+        if passed && (files.is_applied() || files.loaded != machine.at_load.loaded) {
+            machine.at_load = files;
         }
         if scanned != before {
             (machine.has_changed, machine.is_known_to_peer) = (true, false);
@@ -352,7 +352,8 @@ impl State {
     }
 
     fn record_master(&mut self, node: NodeId) {
-        let Machine { files, release, .. } = self.machines[node.index()];
+        let Machine { files, at_load: Files { disk: release, .. }, .. } =
+            self.machines[node.index()];
         (self.master.node, self.master.files) = (node, files);
         let is_new_release = std::mem::replace(&mut self.master.release, release) != release;
         if files.is_applied() {
@@ -384,7 +385,7 @@ impl State {
     /// that edit. Reason: The other daemon cannot know what was loaded.
     fn are_loads_comparable(&self, node: NodeId) -> bool {
         let machine = &self.machines[node.index()];
-        machine.scanned.is_applied() || machine.release == self.master.release
+        machine.scanned.is_applied() || machine.at_load.disk == self.master.release
     }
 
     fn check_eligibility(&mut self, node: NodeId, is_cold_start: bool) {
@@ -419,6 +420,21 @@ impl State {
         machine.is_away = !is_eligible;
         (machine.is_maintained, machine.stopped_with) = (false, None);
         machine.last_service.take_if(|_| !is_eligible);
+    }
+
+    /// Checks that a change which only one node has loaded in service is stored as protected from `pull`.
+    fn check_protection(&self) {
+        for node in [A, B] {
+            let (machine, peer) =
+                (&self.machines[node.index()], &self.machines[peer_of(node).index()]);
+            let is_only_copy = machine.can_serve()
+                && machine.files.is_applied()
+                && !peer.has_changed
+                && machine.scanned.disk != peer.scanned.disk;
+
+            let is_protected = self.net.disk(node).unwrap().history.has_protected_change;
+            self.require(is_protected || !is_only_copy, "a repair could erase a change");
+        }
     }
 
     /// Checks the status, a switchover and a weighted failover, on copies of the cluster.
@@ -503,6 +519,7 @@ fn every_sequence_of_config_events_agrees_with_oracle() {
             for next in events.filter_map(|(node, action)| state.after(node, action)) {
                 if seen.insert(next.key()) {
                     next.check_moves();
+                    next.check_protection();
                     states.extend((remaining > 0).then_some(next));
                 }
             }
