@@ -285,7 +285,10 @@ def configure(sha256: str) -> Json:
         raise Failed("the configuration in Parameter Store differs from Terraform's state. Run `terraform apply`.")
     if daemon_status().get("standing") != "maintenance":
         PAUSED.unlink(missing_ok=True)
-    return {"notes": [printable(line) for line in re.findall("(?m)^vipward-configure: (.{,300})", done.stdout)[-5:]]}
+
+    # After an upgrade, "nothing had changed" refers only to the files.
+    notes = re.findall("(?m)^vipward-configure: (.{,300})", done.stdout)[-5:]
+    return {"notes": [printable(note) for note in notes if note != "nothing had changed" or len(notes) == 1]}
 
 
 def restore(files: dict[Path, bytes | None]) -> None:

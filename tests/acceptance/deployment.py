@@ -20,6 +20,7 @@ from waiting import demand, wait_until
 FIRST, SECOND, UNBOOTABLE, BAD_GATEWAY, FIREWALLED = OWN_IMAGES
 # The clients' network namespace.
 INTERNET = "internet"
+FILE = "/etc/vipward/vipward.toml"
 SITE = "etc/nginx/sites-available/default"
 # Part of the files that must not appear in any output.
 SECRET = "confidential"
@@ -38,7 +39,7 @@ comparative = true
 
 [timing]
 probation = "5s"
-misses    = 10 # The test machine is busy.
+heartbeat_interval = "1s" # This saves CPU time, and tolerates a busy machine.
 
 [consistency]
 files   = ["/etc/nginx/**/*"]
@@ -47,7 +48,7 @@ applied = {{ pid_file = "/run/nginx.pid" }}
 
 
 def site(release, rule=""):
-    return f'server {{ listen 80; location / {{ {rule} return 200 "$hostname release={release}"; }} }} # {SECRET}\n'
+    return f'server {{ listen 80; keepalive_timeout 1h; location / {{ {rule} return 200 "$hostname release={release}"; }} }} # {SECRET}\n'
 
 
 IMAGES = {
@@ -242,6 +243,7 @@ def connect_clients():
 @contextlib.contextmanager
 def deployed(lab: Lab, commit=None, **inputs):
     lab.cloud.images = IMAGES
+    lab.environment["GOGC"] = "400"  # Uses memory to save time in Go's garbage collector.
     if not Path("/run/netns", INTERNET).exists():
         connect_clients()
 
@@ -251,9 +253,10 @@ def deployed(lab: Lab, commit=None, **inputs):
         cluster.terraform("init")
         try:
             cluster.apply()
-            # It must wait for the first boot.
-            cluster.roll_out()
-            wait_until("the VIPs serve", lambda: cluster.releases() == {1})
+            wait_until("the VIPs serve", lambda: cluster.releases() == {1}, within=300)
+            for node in cluster.inputs["nodes"]:
+                wait_until(f"{node} is configured", (cluster.machine(node).root / FILE[1:]).exists, within=300)
+                cluster.shell(node, "vipward wait")
             cluster.start_clients()
             yield cluster
             demand(not cluster.disturbances, "\n".join(cluster.disturbances))

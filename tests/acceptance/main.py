@@ -33,8 +33,8 @@ def add_bystanders(lab: Lab) -> None:
 
 def main() -> int:
     share, arguments = int(sys.argv[1]), sys.argv[2:]
-    known = {test.__name__: test for tests in (*scenarios.FULL, *rollouts.ALL) for test in tests}
-    suite = {"": scenarios.SHORT, "--full": scenarios.FULL, "--rollout": rollouts.ALL}.get(" ".join(arguments))
+    known = {test.__name__: test for tests in (*scenarios.FULL, rollouts.ALL) for test in tests}
+    suite = {"": scenarios.SHORT, "--full": scenarios.FULL, "--rollout": [rollouts.ALL]}.get(" ".join(arguments))
     if not suite and not set(arguments) <= set(known):
         print("Arguments: --full, --rollout, --prepare, or any of", *known, sep="\n  ", file=sys.stderr)
         return 2

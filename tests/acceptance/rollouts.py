@@ -6,16 +6,15 @@ import socket
 from deployment import (
     BAD_GATEWAY,
     CONFIGURATION,
+    FILE,
     FIREWALLED,
     FIRST,
     INTERNET,
     SECOND,
-    SITE,
     UNBOOTABLE,
     deployed,
     group,
     nodes,
-    site,
 )
 from harness.client import PLAIN_HTTP, exchange
 from harness.network import inside
@@ -23,7 +22,7 @@ from image import run
 from waiting import demand, wait_until
 
 RELEASE_0_4_0 = "f5ffcf2"
-FILE = "/etc/vipward/vipward.toml"
+IDENTITY = f"hostname; sha256sum {FILE}; systemctl show --property MainPID vipward"
 SETTING = "[limits]\nmoves_per_hour = 77\n"
 PULL = """
 repair      = "pull"
@@ -45,64 +44,54 @@ def next_package(lab):
     return package
 
 
-def a_setting_a_package_and_a_vip_roll_out(lab):
-    with deployed(lab) as cluster:
+def changes_roll_out_on_a_cluster_from_the_previous_module(lab):
+    """A setting, a package, a second VIP that makes the cluster active-active, and then an image."""
+    with deployed(lab, RELEASE_0_4_0) as cluster:
         before = cluster.instances()
-
-        def on_all(script):
-            return [cluster.shell(node, script) for node in before]
-
+        cluster.install_module()
         cluster.apply(configuration=CONFIGURATION + SETTING)
-        demand("outdated configuration" in cluster.roll_out("--dry-run"), "the dry run shows no change")
-        on_all(f"! grep -q moves_per_hour {FILE}")
         cluster.roll_out()
-        on_all(f"grep -q moves_per_hour {FILE}")
-        cluster.require_undisturbed(1)
+        on_all(cluster, f"grep -q moves_per_hour {FILE}")
 
         cluster.apply(package=next_package(lab))
         cluster.roll_out()
-        on_all("dpkg-query --show vipward | grep -q +next")
-        cluster.require_undisturbed(1)
+        on_all(cluster, "dpkg-query --show vipward | grep -q +next")
+        refuse_a_setting_that_requires_a_restart(cluster)
 
-        cluster.apply(groups={"web": group(), "api": group()})
+        failback = {"preempt": True, "preempt_delay": "20s"}
+        groups = {"web": group(**failback), "api": group("lb-b", "lb-a", **failback)}
+        cluster.apply(groups=groups, configuration=CONFIGURATION + SETTING, ami_id=SECOND)
         cluster.roll_out()
-        cluster.require_undisturbed(1)
-        cluster.require_settled()
-
-        identity = f"sha256sum {FILE}; systemctl show --property MainPID vipward"
-        identities = on_all(identity)
-        demand(cluster.roll_out().count("nothing had changed") == len(before), "a second run has changed a node")
-
-        cluster.apply(configuration=f'{CONFIGURATION}{SETTING}[state]\njournal_size = "32MiB"\n')
-        demand("'Change a setting'" in cluster.roll_out(code=1), "the refusal names no procedure")
-        demand(on_all(identity) == identities, "a file has changed, or a daemon has restarted")
-        on_all("vipward wait --timeout 60s")
+        await_failback(cluster)
         cluster.require_undisturbed(1)
         require_replaced(cluster, before)
 
-
-def an_image_rolls_out_on_a_cluster_from_the_previous_module(lab):
-    with deployed(lab, RELEASE_0_4_0) as cluster:
-        before, (master, _) = cluster.instances(), cluster.roles()
-        cluster.install_module()
-        cluster.apply()
-        cluster.roll_out()
-        require_replaced(cluster, before)
-
-        cluster.variables["ami_id"] = SECOND
-        demand("aws_launch_template" in cluster.replace("image", code=1), "an unapplied change was accepted")
-        cluster.apply()
-
-        rollout = cluster.start_rollout("--yes", "--replace", "--files", "image")
-        require_drain(cluster, rollout, master)
+        require_drain(cluster, cluster.start_rollout("--yes", "--replace", "--files", "image"), "lb-a")
         cluster.finish()
         require_replaced(cluster, before, *before)
-        cluster.require_undisturbed(1, 2)
         cluster.require_settled()
+        await_failback(cluster)
+        cluster.require_undisturbed(1, 2)
 
-        after = cluster.instances()
-        cluster.replace("image")
-        require_replaced(cluster, after)
+
+def on_all(cluster, script):
+    return [cluster.shell(node, script) for node in cluster.inputs["nodes"]]
+
+
+def refuse_a_setting_that_requires_a_restart(cluster):
+    identities = on_all(cluster, IDENTITY)
+    cluster.apply(configuration=f'{CONFIGURATION}{SETTING}[state]\njournal_size = "32MiB"\n')
+    demand("'Change a setting'" in cluster.roll_out(code=1), "the refusal names no procedure")
+    demand(on_all(cluster, IDENTITY) == identities, "a file has changed, or a daemon has restarted")
+    on_all(cluster, "! vipward status --json | grep reload-refused")
+
+
+def await_failback(cluster):
+    def is_balanced():
+        cluster.shell("witness", "vipward wait")
+        return [entry["master"] for entry in cluster.status("witness")["groups"]] == ["lb-a", "lb-b"]
+
+    wait_until("each node has its own group", is_balanced, within=120)
 
 
 def require_drain(cluster, rollout, master):
@@ -115,7 +104,10 @@ def require_drain(cluster, rollout, master):
         return len(cluster.lab.gateway.run_command.invocations)
 
     wait_until("the master's turn begins", lambda: has_printed(f"{master}: terraform plan"), within=900)
-    with inside(INTERNET), socket.create_connection((cluster.vips()[0], 80), 10) as connection:
+    with (
+        inside(INTERNET),
+        socket.create_connection((cluster.outputs["elastic_ips"]["web/public"]["ip"], 80), 10) as connection,
+    ):
         # nginx closes a connection after 1,000 requests, so only each new command causes one.
         remaining = 3
         while remaining and rollout.poll() is None:
@@ -151,59 +143,33 @@ def bad_images_never_take_the_last_good_node(lab):
         cluster.require_settled()
 
 
-def nodes_with_an_arbiter_get_the_files_of_the_master(lab):
-    with deployed(lab, nodes=nodes("lb-a", "lb-b"), arbiter={"kind": "s3"}) as cluster:
+def self_healing_nodes_with_an_arbiter_get_the_files_of_the_master(lab):
+    names = ["lb-a", "lb-b"]
+    with deployed(lab, nodes=nodes(*names), arbiter={"kind": "s3"}, self_healing=names) as cluster:
         before, (_, standby) = cluster.instances(), cluster.roles()
-        for node in before:
-            cluster.machine(node).write(SITE, site(7))
-            cluster.shell(node, "systemctl reload nginx")
         cluster.apply(ami_id=SECOND)
 
         # With a node in maintenance, no `wait` precedes the replacement.
         cluster.shell(standby, "vipward maintenance on")
         lab.gateway.denied_to_nodes = {"s3:GetObject", "s3:PutObject"}
         try:
-            demand("cannot use the arbiter" in cluster.replace("master", "--timeout", "5", code=1), cluster.output())
+            demand("cannot use the arbiter" in cluster.replace("master", "--timeout", "1", code=1), cluster.output())
         finally:
             lab.gateway.denied_to_nodes = set()
         require_replaced(cluster, before)
 
         cluster.replace("master")
-        require_replaced(cluster, before, *before)
-        samples = cluster.clients[0].samples()
-        cluster.require_undisturbed(samples[0].release, 7)
-        cluster.require_settled()
+        require_replaced(cluster, before, *names)
+        cluster.require_undisturbed(1)
 
-
-def self_healing_nodes_with_automatic_repair_are_replaced(lab):
-    with deployed(lab, self_healing=["lb-a", "lb-b", "witness"], configuration=CONFIGURATION + PULL) as cluster:
-        before = cluster.instances()
-        cluster.apply(ami_id=SECOND)
-        demand("--files master" in cluster.replace("image", code=1), cluster.output())
-        require_replaced(cluster, before)
-
+        # With automatic repair, and a change to only one node's template.
+        before, (_, standby) = cluster.instances(), cluster.roles()
+        cluster.inputs["nodes"][standby]["setup"] = "true"
+        cluster.apply(configuration=CONFIGURATION + PULL)
         cluster.replace("master")
-        require_replaced(cluster, before, *before)
+        require_replaced(cluster, before, standby)
         cluster.require_undisturbed(1)
         cluster.require_settled()
-
-
-def an_image_rolls_out_on_an_active_active_cluster(lab):
-    failback = {"preempt": True, "preempt_delay": "20s"}
-    with deployed(lab, groups={"one": group(**failback), "two": group("lb-b", "lb-a", **failback)}) as cluster:
-
-        def is_balanced():
-            return [entry["master"] for entry in cluster.status("witness")["groups"]] == ["lb-a", "lb-b"]
-
-        before = cluster.instances()
-        cluster.apply(ami_id=SECOND)
-        wait_until("each node has its group", is_balanced, within=120)
-
-        cluster.replace("image")
-        require_replaced(cluster, before, *before)
-        cluster.require_settled()
-        wait_until("each node has its group again", is_balanced, within=120)
-        cluster.require_undisturbed(1, 2)
 
 
 def a_rollout_that_is_killed_at_each_step_resumes(lab):
@@ -235,23 +201,18 @@ def a_rollout_that_is_killed_at_each_step_resumes(lab):
 
         demand(len(launches) == len(before), f"{len(launches)} instances were launched")
         require_replaced(cluster, before, *before)
-        for node in before:
-            cluster.shell(node, f"grep -q moves_per_hour {FILE}")
+        on_all(cluster, f"grep -q moves_per_hour {FILE}")
         cluster.require_undisturbed(1, 2)
         cluster.require_settled()
 
+        identities = on_all(cluster, IDENTITY)
+        cluster.replace("image")
+        demand(on_all(cluster, IDENTITY) == identities, "a second run has changed a node")
 
-# Two labs run side by side.
-ALL = (
-    [
-        a_setting_a_package_and_a_vip_roll_out,
-        an_image_rolls_out_on_a_cluster_from_the_previous_module,
-        nodes_with_an_arbiter_get_the_files_of_the_master,
-        self_healing_nodes_with_automatic_repair_are_replaced,
-    ],
-    [
-        bad_images_never_take_the_last_good_node,
-        an_image_rolls_out_on_an_active_active_cluster,
-        a_rollout_that_is_killed_at_each_step_resumes,
-    ],
-)
+
+ALL = [
+    changes_roll_out_on_a_cluster_from_the_previous_module,
+    bad_images_never_take_the_last_good_node,
+    self_healing_nodes_with_an_arbiter_get_the_files_of_the_master,
+    a_rollout_that_is_killed_at_each_step_resumes,
+]

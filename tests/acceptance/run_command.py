@@ -114,6 +114,7 @@ def execute(machine: Machine, script: str, seconds: int, invocation: dict[str, A
             capture_output=True,
             text=True,
             timeout=seconds,
+            start_new_session=True,
         )
     except subprocess.TimeoutExpired:
         invocation |= status("TimedOut")
