@@ -4,6 +4,7 @@ import contextlib
 import sys
 import tempfile
 import unittest
+from collections import defaultdict
 from pathlib import Path
 from unittest.mock import MagicMock, patch
 
@@ -25,7 +26,7 @@ BRIDGED = [
     "subnet-failover",
     "subnet-seamless",
 ]
-NEVER_REFUSED = [*BRIDGED, "switchovers", "stop", "reboot"]
+NEVER_REFUSED = [*BRIDGED, "switchovers", "kill-daemon", "stop", "reboot"]
 CALL = {"event": "call-started", "operation": "AssociateAddress", "outcome": "ok", "at": "1970-01-01T00:00:00Z"}
 
 
@@ -45,6 +46,7 @@ def run_step(name, failures):
     cluster.status.return_value = {"bridges": [{"to": "lb-b"}]}
     cluster.events.return_value = [{"event": "master-elected", "to": "lb-b"}, CALL]
     cluster["lb-a"].run.return_value = "0 0"
+    cluster["lb-a"].json.return_value = defaultdict(str, verdict="passed")
 
     with patch("acceptance_run.steps.failures.power"), patch.object(published, "say"):
         next(step for step in STEPS if step.name == name).run(context)

@@ -18,7 +18,7 @@ from .context import Context, Settings, Step
 from .inventory import Inventory
 from .outcome import Failed, require
 from .report import Report
-from .steps import STEPS
+from .steps import STEPS, rollout
 from .workspace import MODULE, Identity, Workspace
 
 PASSED, FAILED, NOT_STARTED, LEFT_BEHIND, INTERRUPTED = 0, 1, 2, 3, 130
@@ -147,6 +147,8 @@ def prepare(options: argparse.Namespace) -> tuple[Context, list[Step], Report]:
     )
     for unchecked in placement.unchecked:
         say(f"Unchecked: {unchecked}")
+    if any(step.name == "rollout" for step in selected) and (reason := rollout.missing_prerequisite()):
+        say(f"Skips:     rollout, because {reason}")
     require(options.yes or confirmed(), "Nothing was created. Answer yes, or use --yes.")
 
     workspace.create(identity, options.package)

@@ -46,10 +46,14 @@ class Context:
             return
         self.layout = layout or self.layout
         self.root.apply(self.variables | {"layout": layout})
-        self.layout, self.outputs = layout, self.root.outputs()
+        self.layout = layout
+        self.read_outputs()
+
+    def read_outputs(self) -> None:
+        self.outputs = self.root.outputs()
         if not hasattr(self, "ssh"):
             self.ssh = Ssh(self.workspace, self.outputs["probe"]["public_ip"])
-        if layout:
+        if self.layout:
             self.cluster = Cluster(self.aws, self.ssh, self.outputs["cluster"], self.settings.timeout)
 
     def close(self) -> None:

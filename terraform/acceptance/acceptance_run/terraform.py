@@ -5,12 +5,13 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
 from .console import say
 from .outcome import Failed, require
-from .workspace import Workspace
+from .workspace import MODULE, Workspace
 
 # These could redirect the state, or change what a command does.
 IGNORED = ("TF_CLI_ARGS", "TF_DATA_DIR", "TF_VAR_", "TF_WORKSPACE")
@@ -31,6 +32,15 @@ class Stack:
         self.unfinished.touch()
         self.run("apply", "-auto-approve")
         self.unfinished.unlink()
+
+    def roll_out(self, *options: str) -> None:
+        self.unfinished.touch()
+        code, output = self.execute_program([sys.executable, str(MODULE / "rollout"), "--yes", *options])
+
+        # The state is complete after any other error, so the later layouts can still be deployed.
+        if code in (0, 1) and "`terraform apply` failed" not in output:
+            self.unfinished.unlink()
+        require(code == 0, f"the rollout failed:\n{output[-3000:]}")
 
     def outputs(self) -> dict[str, Any]:
         return {name: output["value"] for name, output in self.state()["outputs"].items()}
@@ -61,16 +71,19 @@ class Stack:
         require(code == 0, f"terraform {command} failed:\n{errors(output)}")
 
     def execute(self, command: str, *options: str) -> tuple[int, str]:
-        """Terraform gets its own session and writes to a file, so neither Ctrl-C nor this process's death cuts it off."""
+        return self.execute_program(["terraform", command, "-input=false", "-no-color", *options])
+
+    def execute_program(self, command: list[str]) -> tuple[int, str]:
+        """The program gets its own session and writes to a file, so neither Ctrl-C nor this process's death cuts it off."""
         environment = {name: value for name, value in os.environ.items() if not name.startswith(IGNORED)}
         environment |= {"AWS_REGION": self.region, "TF_IN_AUTOMATION": "1", "CHECKPOINT_DISABLE": "1"}
         log = self.workspace.work / "terraform.log"
         with log.open("ab") as output, lock_path(self.workspace).open("w") as lock:
             start = output.tell()
             process = subprocess.Popen(
-                ["terraform", command, "-input=false", "-no-color", *options], cwd=self.directory, env=environment,
+                command, cwd=self.directory, env=environment,
                 stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True,
-                # A POSIX lock survives exec and is not inherited, so it lasts exactly as long as Terraform.
+                # A POSIX lock survives exec and is not inherited, so it lasts exactly as long as the program.
                 pass_fds=[lock.fileno()], preexec_fn=lambda: fcntl.lockf(lock, fcntl.LOCK_EX),
             )  # fmt: skip
             try:
@@ -83,7 +96,7 @@ class Stack:
 def stop(process: subprocess.Popen[bytes]) -> None:
     if process.poll() is None:
         say("Waiting for Terraform to stop.")
-        process.send_signal(signal.SIGINT)
+        os.killpg(process.pid, signal.SIGINT)  # As a terminal does, so that a rollout's Terraform stops too.
         try:
             process.wait(STOP_SECONDS)
         except subprocess.TimeoutExpired:

@@ -78,6 +78,7 @@ module "cluster" {
     web = {
       priority  = { lb-a = 200, lb-b = 100 }
       seamless  = try(local.layouts[each.key].seamless, false)
+      drain     = var.second_release ? "30s" : null
       addresses = merge({ public = { kind = "elastic-ip" } }, local.layouts[each.key].addresses)
       probe     = "http://${aws_eip.vip[each.key].public_ip}/node"
     }
@@ -93,7 +94,15 @@ module "cluster" {
   security_group_ids       = [aws_security_group.clients.id]
   tags                     = local.tags
 
-  setup = "apt-get update -q; apt-get install -yq nginx-light"
+  setup = <<-SHELL
+    set -e
+    apt-get update -q || true
+    apt-get install -yq nginx-light
+    %{if var.second_release~}
+    echo 'server { listen 80; root /var/www/html; location = /release { return 200 second; } }' > /etc/nginx/sites-available/default
+    systemctl restart nginx
+    %{endif~}
+  SHELL
 
   # The settings after the checks allow many failovers in quick succession.
   configuration = <<-TOML

@@ -62,6 +62,12 @@ variable "ipv6" {
   default     = false
 }
 
+variable "second_release" {
+  description = "Changes a setting and the load balancers' nginx configuration, for the step `rollout`."
+  type        = bool
+  default     = false
+}
+
 locals {
   tags = { "vipward:acceptance" = var.run }
 }

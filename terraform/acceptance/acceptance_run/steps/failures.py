@@ -63,7 +63,7 @@ def kill_daemon(context: Context) -> None:
         )
         yield
 
-    fail_over(context, drill)
+    fail_over(context, drill).require_none_refused()
 
 
 def bridged_failure(context: Context, benchmark: published.Event, *, cause: str, repair: str) -> None:
