@@ -232,7 +232,24 @@ fn nodes(sources: &[NodeConf], resolver: &dyn FileResolver) -> Result<Vec<Node>,
         }
     }
 
+    report_unknown_hosts(&mut nodes);
     Ok(nodes)
+}
+
+/// keepalived evaluates `@` conditions with the host's name, which may differ from the name in `NAME=FILE`.
+fn report_unknown_hosts(nodes: &mut [Node]) {
+    let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
+
+    for node in nodes {
+        for (host, at) in node.conditions.iter().filter(|(host, _)| !names.contains(host)) {
+            let why = format!(
+                "no node is named {}, so its @ lines are dropped, and its @^ lines apply to all nodes; use the host \
+                 names in NAME=FILE, or pass a shared file once and without a name",
+                shown(host)
+            );
+            node.notes.push(Note::warning(at, why));
+        }
+    }
 }
 
 /// Plans the witness, which has no counterpart in keepalived.

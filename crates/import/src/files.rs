@@ -196,6 +196,22 @@ fn matching(place: &Place<'_>) -> Vec<PathBuf> {
     found.filter(|path| path.is_file() && is_below(path, place.limit)).collect()
 }
 
+/// Whether only the pattern's last part has a wildcard, and its directory exists without any match. The directory shows
+/// that the operator has not forgotten to copy it; that of a copied main file does not.
+fn is_empty_wildcard(place: &Place<'_>) -> bool {
+    let name = place.rest.file_name().unwrap_or_default().to_string_lossy();
+    let folder = place.base.join(directory(&place.rest));
+    let (Ok(pattern), Ok(entries)) = (Pattern::new(&name), folder.read_dir()) else { return false };
+
+    let is_match =
+        |entry: fs::DirEntry| pattern.matches_path_with(entry.file_name().as_ref(), MATCH_OPTIONS);
+    let is_original = is_below(&folder, Path::new(HOME));
+    name.contains(['*', '?', '['])
+        && is_below(&folder, place.limit)
+        && (is_original || !is_below(place.limit, &folder))
+        && !entries.flatten().any(is_match)
+}
+
 /// `a{b,c}d` is `abd` and `acd`.
 pub(crate) fn alternatives(pattern: &str) -> Vec<String> {
     const MAX_ALTERNATIVES: usize = 64;
@@ -216,13 +232,16 @@ pub(crate) fn alternatives(pattern: &str) -> Vec<String> {
 
 impl FileResolver for DiskResolver {
     fn include(&self, from: &str, pattern: &str) -> Result<Vec<ConfFile>, IncludeError> {
-        let mut paths = Vec::new();
+        let (mut paths, mut is_resolved) = (Vec::new(), false);
         for pattern in alternatives(pattern) {
             let places = self.places(directory(Path::new(from)), &pattern);
-            let found = places.iter().map(matching).find(|paths| !paths.is_empty());
+            let found = places.iter().find_map(|place| {
+                Some(matching(place)).filter(|paths| !paths.is_empty() || is_empty_wildcard(place))
+            });
+            is_resolved |= found.is_some();
             paths.extend(found.unwrap_or_default());
         }
-        if paths.is_empty() {
+        if !is_resolved {
             return Err(IncludeError::NotFound { root: self.roots.first().cloned() });
         }
         paths.into_iter().map(read_included).collect()

@@ -43,6 +43,8 @@ pub(crate) struct Lines {
     pub(crate) lines: Vec<Line>,
     /// The host names in `@` conditions, in file order.
     pub(crate) names: Vec<String>,
+    /// The first line with each of these names.
+    pub(crate) conditions: Vec<(String, ConfLocation)>,
     pub(crate) notes: Vec<Note>,
 }
 
@@ -290,6 +292,7 @@ impl<'a> Lexer<'a> {
                         return Err(ImportError::at(at, why));
                     }
                     self.done.names.push(name.to_owned());
+                    self.done.conditions.push((name.to_owned(), at.clone()));
                 }
 
                 if (name == self.node) == others || rest.trim().is_empty() {

@@ -95,6 +95,8 @@ pub(crate) struct Node {
     /// `virtual_server`, `virtual_server_group`, `SSL`, and the LVS lines of `global_defs`.
     pub(crate) lvs: Vec<Entry>,
     pub(crate) sync_daemon: Option<ConfLocation>,
+    /// The host names in `@` conditions, each with its first line.
+    pub(crate) conditions: Vec<(String, ConfLocation)>,
     pub(crate) router_id: Option<String>,
     pub(crate) notes: Vec<Note>,
 }
@@ -105,11 +107,16 @@ pub(crate) fn node(
     name: &str,
     resolver: &dyn FileResolver,
 ) -> Result<Node, ImportError> {
-    let Lines { lines, mut notes, .. } = lines(text, name, resolver)?;
+    let Lines { lines, mut notes, conditions, .. } = lines(text, name, resolver)?;
     let (entries, more) = tree(lines)?;
     notes.extend(more);
-    let mut node =
-        Node { name: name.to_owned(), file: text.name.clone(), notes, ..Node::default() };
+    let mut node = Node {
+        name: name.to_owned(),
+        file: text.name.clone(),
+        notes,
+        conditions,
+        ..Node::default()
+    };
 
     let globals = || entries.iter().filter(|it| it.is("global_defs")).flat_map(|it| &it.body);
     let mut version =

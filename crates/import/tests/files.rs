@@ -167,3 +167,22 @@ fn cr_only_line_ends_are_named_as_the_cause() {
     folder.write("crlf.conf", &INSTANCE.replace('\n', "\r\n"));
     assert!(made(&folder.write("keepalived.conf", "include crlf.conf\r\n"), None).is_ok());
 }
+
+#[test]
+fn a_wildcard_needs_no_match_if_its_directory_was_copied() {
+    let folder = Folder::new("empty");
+    folder.write("conf.d/README", "");
+    symlink("/absent", folder.0.join("conf.d/broken.link")).unwrap();
+
+    for (pattern, is_accepted) in [
+        ("/etc/keepalived/conf.d/*.conf", true),
+        ("conf.d/*.conf", true),
+        ("conf.d/absent.conf", false),
+        ("conf.d/*.link", false),
+        ("absent.d/*.conf", false),
+        ("*.vrrp", false),
+    ] {
+        let file = folder.write("keepalived.conf", &format!("{INSTANCE}include {pattern}\n"));
+        assert_eq!(made(&file, None).is_ok(), is_accepted, "{pattern}");
+    }
+}

@@ -158,3 +158,15 @@ fn invalid_input_is_refused_with_its_reason() {
     let refused = of([&a, "! nothing yet\n"], &options()).unwrap_err();
     assert!(refused.contains("lb-b.conf") && refused.contains("vrrp_instance"), "{refused}");
 }
+
+#[test]
+fn a_condition_that_names_no_node_is_reported() {
+    let more = format!("@edge1 priority 200\n@lb-b priority 90\n{VIP}");
+    let made = made(&instance("VI", 5, 10, 150, &more), &instance("VI", 5, 11, 100, &more));
+
+    warns(&made, 9, "edge1");
+    assert_eq!(
+        made.findings.iter().filter(|note| note.text.contains("no node is named")).count(),
+        1
+    );
+}
