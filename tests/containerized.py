@@ -43,14 +43,17 @@ def initialize(site: ContainerSite, machines: list[Machine]) -> None:
     require(("not bridged" in output) == (site.layout == Layout.PUBLISHED), output)
 
     # The only edits are the keys that init has printed, and a probation that shortens the test.
-    keys = "".join(re.findall(r"pull_\w+ = .*\n", output)).replace("NAME", site.name).replace("IMAGE", podman.IMAGE)
+    keys = "".join(re.findall(r"pull_\w+ = .*\n", output))
     require(bool(keys) == (site.layout == Layout.FILE), output)
     start_cluster(machines, keys)
 
 
 def start_cluster(machines: list[Machine], keys: str = "") -> None:
     first = machines[0]
-    first.write(CONFIG, f'{first.read(CONFIG)}{keys}[timing]\nprobation = "1s"\n')
+    text = first.read(CONFIG) + keys
+    if "[timing]" not in text:
+        text += "[timing]\n"
+    first.write(CONFIG, text.replace("[timing]\n", '[timing]\nprobation = "1s"\n'))
 
     token = first.shell("vipward init --print-token")
     for machine in machines:
@@ -194,7 +197,7 @@ def advise_restart(standby: Machine) -> None:
 
     output = standby.shell("vipward sync --yes", succeeds=False)
     require("start the load balancer" not in output, output)
-    require_text(output, '\n    pull_reload = "podman restart NAME"')
+    require_text(output, '\n    pull_reload = "podman restart edge"')
     require_text(standby.shell("vipward wait --timeout 2s", succeeds=False), "restart its container")
 
 

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{CheckKind, Config};
-use vipward_core::{AlarmName, CheckId, Input, NodeId};
+use vipward_core::{AlarmName, CheckId, Handshakes, Input, NodeId};
 use vipward_host::Context;
 use vipward_host::checks::{Excuse, FailureReasons, expiry_warning, targeted_vip};
 use vipward_host::kernel::{ipv6_network_problem, watch_default_routes};
@@ -27,17 +27,37 @@ pub(super) fn spawn(context: &Context, handler: &Arc<AdminHandler>, metrics: &Me
     let config = handler.config.clone();
     let reasons = handler.reasons.clone();
     let (publish, survey) = watch::channel(None);
+    let discovered = Arc::new(Notify::new());
     context.spawn(super::site_watch::watch_certificates(
         context.me,
         config.clone(),
         Arc::clone(handler),
+        Arc::clone(&discovered),
         publish,
     ));
+    context.spawn(report_handshakes(context.inputs.clone(), survey.clone()));
     context.spawn(watch_results(context.clone(), config.clone(), reasons, survey, metrics.clone()));
     context.spawn(watch_default_routes(context.clone(), config.clone()));
     context.spawn(watch_ipv6(context.me, config.clone(), Arc::clone(handler)));
-    context.spawn(super::site_watch::watch(context.me, config.clone(), Arc::clone(handler)));
+    context.spawn(super::site_watch::watch(
+        context.me,
+        config.clone(),
+        Arc::clone(handler),
+        discovered,
+    ));
     context.spawn(watch_targets(context.clone(), config, Arc::clone(handler)));
+}
+
+async fn report_handshakes(
+    inputs: mpsc::Sender<Input>,
+    mut survey: watch::Receiver<Option<Survey>>,
+) {
+    while survey.changed().await.is_ok() {
+        let results: Handshakes =
+            survey.borrow_and_update().iter().flat_map(|survey| survey.results.clone()).collect();
+        // This fails only while the daemon is stopping.
+        let _ = inputs.send(Input::Handshakes(results)).await;
+    }
 }
 
 async fn watch_results(

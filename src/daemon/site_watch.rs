@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use vipward_config::Config;
-use vipward_core::{NodeId, RoleName};
+use vipward_core::{CertificateState, NodeId, RoleName};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::Load;
 use vipward_sys::{clock, procfs};
@@ -44,9 +44,11 @@ pub(super) async fn watch(
     me: NodeId,
     config: watch::Receiver<Arc<Config>>,
     handler: Arc<AdminHandler>,
+    discovered: Arc<Notify>,
 ) {
     let initial = Arc::clone(&config.borrow());
     discover(&initial, me, &handler).await;
+    discovered.notify_one();
 
     let (mut examined, mut due) = (None, clock::now());
     loop {
@@ -74,6 +76,7 @@ pub(super) async fn watch(
         }
 
         warnings.extend(discover(&config, me, &handler).await);
+        discovered.notify_one();
         if let Some(balancer) = handler.reasons.balancer() {
             warnings.extend(site::fit::review_checks(&config, me, &balancer.listeners).await);
         }
@@ -122,11 +125,12 @@ async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> V
     examination.await.unwrap_or_default()
 }
 
-/// Surveys the certificates that no HTTPS check reports: periodically, and after a reload, which may have replaced them.
+/// Surveys the certificates periodically, and after a reload, which may have replaced them.
 pub(super) async fn watch_certificates(
     me: NodeId,
     config: watch::Receiver<Arc<Config>>,
     handler: Arc<AdminHandler>,
+    discovered: Arc<Notify>,
     latest: watch::Sender<Option<Survey>>,
 ) {
     let (mut examined, mut due) = (None, clock::now());
@@ -134,8 +138,13 @@ pub(super) async fn watch_certificates(
         if let Some(balancer) = handler.reasons.balancer().filter(|balancer| is_running(balancer)) {
             let config = Arc::clone(&config.borrow());
             let checks: Vec<_> = config.checks_of(me).cloned().collect();
-            let state =
-                Some((balancer.listeners.clone(), checks.clone(), latest_load(&handler).await));
+            let inside = balancer.container.as_ref().map(|container| container.listeners.clone());
+            let state = Some((
+                balancer.listeners.clone(),
+                inside,
+                checks.clone(),
+                latest_load(&handler).await,
+            ));
 
             if state != examined || clock::now() >= due {
                 let destinations: Vec<_> = config
@@ -143,8 +152,7 @@ pub(super) async fn watch_certificates(
                     .iter()
                     .flat_map(|group| site::destinations(&config, group, me))
                     .collect();
-                let survey =
-                    site::certificates::survey(&balancer.listeners, &destinations, &checks).await;
+                let survey = site::certificates::survey(balancer, &destinations, &checks).await;
                 handler
                     .site_warnings
                     .lock()
@@ -152,7 +160,12 @@ pub(super) async fn watch_certificates(
                     .certificates
                     .clone_from(&survey.unmonitored);
 
-                let interval = if survey.expiring.is_empty() && survey.unmonitored.is_empty() {
+                // Just after a reload, an old worker may have responded.
+                let is_unconfirmed = state != examined
+                    && survey.results.values().any(|result| *result != CertificateState::Valid);
+                let is_overdue =
+                    !survey.expiring.is_empty() || !survey.expiring_with_check.is_empty();
+                let interval = if !is_overdue && !is_unconfirmed && !survey.has_silent_listener {
                     CERTIFICATE_INTERVAL
                 } else {
                     EXAMINATION_INTERVAL
@@ -161,7 +174,7 @@ pub(super) async fn watch_certificates(
                 latest.send_replace(Some(survey));
             }
         }
-        sleep(POLL_INTERVAL).await;
+        let _ = timeout(POLL_INTERVAL, discovered.notified()).await;
     }
 }
 

@@ -2,13 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use vipward_config::{CheckKind, Config, Consistency, Group};
+use vipward_config::{Config, Consistency, Group};
 use vipward_core::NodeId;
-use vipward_discovery::Balancer;
-use vipward_manifest::{exclusion, printable, toml_string};
+use vipward_discovery::{Balancer, Files};
+use vipward_manifest::{
+    Patterns, exclusion, is_standard_exclusion, literal_pattern, printable, toml_string,
+};
 
 use super::service_unit::unlisted_certificates_warning;
-use super::{Ports, certificates, destinations, file_list, port_ranges};
+use super::text::MAX_NAMED_FILES;
+use super::{Ports, destinations, file_list, port_ranges};
+
+const REMOVE_EXCLUSION: &str =
+    "unless that is intended, remove the exclusion from `consistency.files` on every node";
 
 #[derive(Debug)]
 pub(crate) struct Gap {
@@ -39,7 +45,7 @@ pub(crate) fn gaps(config: &Config, me: NodeId, balancer: &Balancer) -> Vec<Gap>
     gaps.extend(applied(&config.consistency, balancer));
     gaps.extend(unmounted(&config.consistency, balancer));
     gaps.extend(replaced_mounts(&config.consistency, balancer));
-    gaps.extend(unmonitored_certificates(config, me, balancer));
+    gaps.extend(unlisted_certificates(balancer));
 
     for group in config.groups.iter().filter(|it| it.includes(me)) {
         let ports = Ports::of(&balancer.listeners, &destinations(config, group, me));
@@ -61,42 +67,47 @@ fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balance
     let is_compared =
         |path: &Path| patterns.matches(path) || path.canonicalize().is_ok_and(is_linked);
 
-    let missed = files.parsed.iter().filter(|it| !is_compared(it));
-    let (excluded, unlisted): (Vec<_>, Vec<_>) = missed.partition(|it| patterns.excludes(it));
-    let compares_none = excluded.len() + unlisted.len() == files.parsed.len() && unknown.is_empty();
+    let compares_none = unknown.is_empty() && !files.parsed.iter().any(|path| is_compared(path));
+    let (chosen, templates) = (chosen_exclusions(settings), templates(files));
+    let uses: [(&str, Vec<&PathBuf>, &str, bool); 4] = [
+        ("parses", files.parsed.iter().collect(), "", compares_none),
+        ("is configured from", templates.iter().collect(), "", false),
+        (
+            "reads passwords from",
+            files.referenced.iter().collect(),
+            ", so a failover can restore a removed user's access",
+            false,
+        ),
+        (
+            "verifies clients with",
+            files.client_verification().collect(),
+            ", so the nodes can trust different clients",
+            false,
+        ),
+    ];
 
     let mut gaps = Vec::new();
-    for (paths, usual_kind, fix) in [
-        (unlisted, GapKind::Partial, "add a pattern to"),
-        (excluded, GapKind::Accepted, "unless that is intended, remove the exclusion from"),
-    ] {
-        let kind = match (settings.files.is_empty(), compares_none) {
-            (true, _) => GapKind::Accepted,
-            (false, true) => GapKind::Ineffective,
-            (false, false) => usual_kind,
-        };
-        gaps.extend(list(&paths).map(|paths| {
-            kind.with(&format!("{name} parses {paths}, which vipward does not compare; {fix} `consistency.files` on every node"))
-        }));
+    for (verb, paths, consequence, is_ineffective) in uses {
+        let missed = paths.into_iter().filter(|path| !is_compared(path));
+        let (accepted, overlooked): (Vec<_>, Vec<_>) =
+            missed.partition(|path| chosen.excludes(path));
+        let advice = comparison_advice(&patterns, files, &overlooked);
+
+        for (paths, usual_kind, fix) in [
+            (overlooked, GapKind::Partial, advice.as_str()),
+            (accepted, GapKind::Accepted, REMOVE_EXCLUSION),
+        ] {
+            let kind = match (settings.files.is_empty(), is_ineffective) {
+                (true, _) => GapKind::Accepted,
+                (false, true) => GapKind::Ineffective,
+                (false, false) => usual_kind,
+            };
+            let Some(paths) = list(&paths) else { continue };
+            gaps.push(kind.with(&format!(
+                "{name} {verb} {paths}, which vipward does not compare{consequence}; {fix}"
+            )));
+        }
     }
-
-    let passwords: Vec<_> = files.referenced.iter().filter(|it| !is_compared(it)).collect();
-    let is_chosen = settings.files.is_empty() || passwords.iter().all(|it| patterns.excludes(it));
-    gaps.extend(list(&passwords).map(|paths| {
-        let kind = if is_chosen { GapKind::Accepted } else { GapKind::Partial };
-        kind.with(&format!(
-            "{name} reads passwords from {paths}, which vipward does not compare, so a failover can restore a removed \
-             user's access; list it in `consistency.files` and `consistency.digest_only` on every node"
-        ))
-    }));
-
-    let trusted: Vec<_> = files.client_verification().filter(|it| !is_compared(it)).collect();
-    gaps.extend(list(&trusted).map(|paths| {
-        GapKind::Accepted.with(&format!(
-            "{name} verifies clients with {paths}, which vipward does not compare, so the nodes can trust different \
-             clients; on every node, make `consistency.files` match it, and add \"!!PATH\" if an exclusion applies"
-        ))
-    }));
 
     let written: Vec<PathBuf> = files.written.iter().map(PathBuf::from).collect();
     let compared: Vec<_> = written.iter().filter(|it| it.is_file() && is_compared(it)).collect();
@@ -108,6 +119,43 @@ fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balance
     }));
 
     gaps
+}
+
+/// The exclusions by which the operator has accepted that a file is not compared.
+fn chosen_exclusions(settings: &Consistency) -> Patterns {
+    let mut texts = settings.files.clone();
+    texts.retain(|text| !is_standard_exclusion(text));
+    Patterns::parse(&texts).unwrap_or_default()
+}
+
+/// How to compare the first few `paths`, or to accept that they are not compared.
+fn comparison_advice(patterns: &Patterns, files: &Files, paths: &[&PathBuf]) -> String {
+    let (mut additions, mut private) = (Vec::new(), Vec::new());
+    for path in paths.iter().take(MAX_NAMED_FILES) {
+        let literal = literal_pattern(path);
+        additions.extend((!patterns.includes(path)).then(|| toml_string(&literal)));
+        additions.extend(patterns.excludes(path).then(|| toml_string(&format!("!!{literal}"))));
+
+        let is_secret = files.referenced.contains(*path) || files.is_private(path);
+        private.extend(is_secret.then(|| toml_string(&literal)));
+    }
+
+    let hashed = if private.is_empty() {
+        String::new()
+    } else {
+        format!(" and {} to `consistency.digest_only`", private.join(", "))
+    };
+    format!(
+        "on every node, add {} to `consistency.files`{hashed}, or accept this with \"!PATH\"",
+        additions.join(", ")
+    )
+}
+
+/// The templates that the official nginx image renders. Blocks.
+fn templates(files: &Files) -> Vec<PathBuf> {
+    let patterns =
+        Patterns::parse(&files.template_patterns().collect::<Vec<_>>()).unwrap_or_default();
+    patterns.with_links(files.links).existing_paths().filter(|path| path.is_file()).collect()
 }
 
 fn applied(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
@@ -128,14 +176,15 @@ fn applied(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
 }
 
 fn unmounted(settings: &Consistency, Balancer { name, files, .. }: &Balancer) -> Option<Gap> {
-    let patterns = settings.patterns();
-    let paths: Vec<_> = files.unmounted.iter().filter(|path| !patterns.excludes(path)).collect();
+    let chosen = chosen_exclusions(settings);
+    let paths: Vec<_> = files.unmounted.iter().filter(|path| !chosen.excludes(path)).collect();
 
     Some(GapKind::Partial.with(&format!(
         "{name} reads {} from its container's image, which vipward does not compare; mount the configuration from the \
          host and list it in `consistency.files`, or accept this with {} there",
-list(&paths)?, toml_string(&exclusion(paths.first()?))
-)))
+        list(&paths)?,
+        toml_string(&exclusion(paths.first()?))
+    )))
 }
 
 fn replaced_mounts(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
@@ -147,35 +196,14 @@ fn replaced_mounts(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
 
     Some(GapKind::Partial.with(&format!(
         "the container of {} does not have the current {}, so a reload cannot load it; restart the container",
-balancer.name, path.display()
-)))
+        balancer.name,
+        path.display()
+    )))
 }
 
-fn unmonitored_certificates(config: &Config, me: NodeId, balancer: &Balancer) -> Vec<Gap> {
-    let unlisted = balancer.files.unlisted_certificates.iter();
-    let mut messages: Vec<_> = unlisted.map(|path| unlisted_certificates_warning(path)).collect();
-
-    // The daemon does not know the published ports, so only a check can reach these listeners.
-    for listener in balancer
-        .container
-        .iter()
-        .flat_map(|container| certificates::listeners(&container.listeners))
-    {
-        let site = certificates::server_name(&listener);
-        let is_checked = config.checks_of(me).any(|check| {
-            let CheckKind::Http { url } = &check.kind else { return false };
-            url.is_https() && site.is_none_or(|site| site == url.server_name())
-        });
-
-        if !is_checked {
-            messages.push(format!(
-                "the container's certificate {} can expire unnoticed; add an HTTPS check of its published port \
-                 (docs/certificates.md)",
-certificates::name(site, listener.address.port())
-));
-        }
-    }
-    messages.iter().map(|message| GapKind::Partial.with(message)).collect()
+fn unlisted_certificates(balancer: &Balancer) -> impl Iterator<Item = Gap> {
+    let directories = balancer.files.unlisted_certificates.iter();
+    directories.map(|path| GapKind::Partial.with(&unlisted_certificates_warning(path)))
 }
 
 fn bridge(group: &Group, Ports { mut tcp, udp, .. }: Ports, name: &str) -> Vec<Gap> {

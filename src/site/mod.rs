@@ -5,6 +5,7 @@ pub(crate) mod certificates;
 pub(crate) mod config_test;
 mod conflicts;
 pub(crate) mod container;
+mod engine;
 pub(crate) mod fit;
 mod gaps;
 pub(crate) mod probe;

@@ -1,11 +1,14 @@
 //! The access to files that the systemd service has, so that a command can test it before the daemon runs.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::io::Errno;
 use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+use vipward_discovery::is_private;
 use vipward_host::consistency::Settings;
-use vipward_manifest::{Accounts, Patterns, exclusion, toml_string};
+use vipward_manifest::{Accounts, Locator, Patterns, exclusion, toml_string};
 
 /// The user in the shipped unit.
 pub(crate) const SERVICE_USER: &str = "vipward";
@@ -78,6 +81,32 @@ impl ServiceUnit {
                 .is_some_and(|it| !matches!(*it, "strict" | "full"))
     }
 
+    /// One warning for each setting of the sandbox that hides any of `paths`. Blocks.
+    pub(crate) fn sandbox_warnings<'a>(
+        &self,
+        paths: impl Iterator<Item = &'a Path>,
+    ) -> Vec<String> {
+        let mut examples = BTreeMap::new();
+        for (setting, path) in paths.filter_map(hidden) {
+            examples.entry(setting).or_insert(path);
+        }
+
+        let warning = |(setting, path): (&str, PathBuf)| {
+            let (key, _) = setting.split_once('=')?;
+            let is_revealed =
+                matches!(self.words(key).last(), Some(&("read-only" | "no" | "false" | "off")));
+            (!is_revealed).then(|| {
+                format!(
+                    "the service's sandbox hides {}, so it is not compared; run this on each load balancer: \
+                     `(echo '[Service]'; echo {setting}) | sudo install -D -m 644 /dev/stdin {DROP_IN_DIRECTORY}/{key}.conf \
+                     && sudo systemctl daemon-reload && sudo systemctl try-restart vipward`",
+                    path.display()
+                )
+            })
+        };
+        examples.into_iter().filter_map(warning).collect()
+    }
+
     /// The compared files that the service cannot read, each with a message. Requires root.
     pub(crate) fn unreadable_files(
         &self,
@@ -126,18 +155,14 @@ fn assume(user: Uid, groups: &[Gid]) -> rustix::io::Result<()> {
     set_thread_res_uid(user, user, user)
 }
 
-/// A warning if `path`, or a link on the way to it, is in a directory that the shipped unit hides. Blocks.
-pub(crate) fn sandbox_warning(path: &Path) -> Option<String> {
-    let mut steps =
-        std::iter::successors(Some(path.to_owned()), |path| follow_link(path)).take(MAX_LINKS);
-    steps.find_map(|path| {
-let (_, setting) = SANDBOXED.into_iter().find(|(directory, _)| path.starts_with(directory))?;
-Some(format!(
-            "the service's sandbox hides {}, so it is not compared; on each load balancer, run `sudo systemctl edit \
-             vipward`, and add `{setting}` under `[Service]`",
-            path.display()
-))
-})
+/// The setting that reveals `path`, and the hidden path, if the shipped unit hides it or a link on the way to it. Blocks.
+fn hidden(path: &Path) -> Option<(&'static str, PathBuf)> {
+    let steps = std::iter::successors(Some(path.to_owned()), |path| follow_link(path));
+    steps.take(MAX_LINKS).find_map(|path| {
+        let (_, setting) =
+            SANDBOXED.into_iter().find(|(directory, _)| path.starts_with(directory))?;
+        Some((setting, path))
+    })
 }
 
 /// Replaces the outermost link in `path`, whose target need not exist.
@@ -164,20 +189,39 @@ pub(crate) fn unlisted_certificates_warning(directory: &Path) -> String {
     )
 }
 
-/// Whether `digest_only` covers a file or a whole directory. Such a path needs access, and not an exclusion.
-pub(crate) fn is_digest_only(settings: &Settings, path: &Path) -> bool {
+/// Whether an unreadable path needs access, and not an exclusion: it is a container's mount, or `digest_only` covers it.
+pub(crate) fn needs_access(settings: &Settings, path: &Path) -> bool {
     let patterns = Patterns::parse_filter(&settings.wanted.digest_only).unwrap_or_default();
-    patterns.matches(path) || patterns.matches(&path.join("file"))
+    patterns.matches(path)
+        || patterns.matches(&path.join("file"))
+        || is_closed_mount(settings, path)
 }
 
-/// How to make the service able to compare `paths`.
-pub(crate) fn unreadable_advice<'a>(paths: impl Iterator<Item = &'a Path>) -> String {
-    let patterns: Vec<String> = paths.map(|path| toml_string(&exclusion(path))).collect();
-    format!(
-        "add {} to `consistency.files` on every node, or let the service read all files: `{}`",
-        patterns.join(", "),
-        read_access_command()
-    )
+/// Whether the scan of a container's files starts at `path`, in a private directory such as that of a named volume. Blocks.
+pub(crate) fn is_closed_mount(settings: &Settings, path: &Path) -> bool {
+    let patterns = Patterns::parse(&settings.wanted.files).unwrap_or_default();
+    settings.wanted.applied.as_ref().and_then(Locator::mount).is_some()
+        && patterns.roots().iter().any(|root| root == path)
+        && is_private(path)
+}
+
+/// Whether a scan's `message` reports a lack of permission, and not a limit that access would not lift.
+pub(crate) fn is_denied(message: &str) -> bool {
+    message.ends_with(&std::io::Error::from(Errno::ACCESS).to_string())
+}
+
+/// How to resolve the scan's problems, each of which has a path and a message.
+pub(crate) fn unreadable_advice(problems: &[(PathBuf, String)]) -> String {
+    let patterns: Vec<_> = problems.iter().map(|(path, _)| toml_string(&exclusion(path))).collect();
+    let advice = format!("add {} to `consistency.files` on every node", patterns.join(", "));
+
+    match problems.iter().any(|(_, message)| is_denied(message)) {
+        true => format!(
+            "{advice}, correct the permissions, or let the service read all files: `{}`",
+            read_access_command()
+        ),
+        false => advice,
+    }
 }
 
 /// The command that lets the service read all files from its next start.

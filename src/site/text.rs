@@ -4,10 +4,12 @@ use std::fmt::Display;
 
 use vipward_discovery::Balancer;
 
+pub(super) const MAX_NAMED_FILES: usize = 4;
+
 /// Names the first few paths for a message, and counts the others. Returns `None` without any path.
 pub(crate) fn file_list(mut paths: impl Iterator<Item = impl Display>) -> Option<String> {
-    const MAX_NAMED: usize = 4;
-    let named: Vec<String> = paths.by_ref().take(MAX_NAMED).map(|it| it.to_string()).collect();
+    let named: Vec<String> =
+        paths.by_ref().take(MAX_NAMED_FILES).map(|it| it.to_string()).collect();
 
     match paths.count() {
         0 => (!named.is_empty()).then(|| named.join(", ")),

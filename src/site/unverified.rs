@@ -8,7 +8,7 @@ use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::printable;
 
 use super::fit::second_program_warning;
-use super::service_unit::sandbox_warning;
+use super::service_unit::ServiceUnit;
 
 /// The daemon's warnings in addition to the gaps of the `monitored` load balancer. Blocks.
 pub(crate) fn unverified(
@@ -31,8 +31,8 @@ pub(crate) fn unverified(
         None => expected.extend_from_slice(&compared),
     }
 
-    let mut absent = expected.iter().filter(|path| !path.exists() && !patterns.excludes(path));
-    let mut warnings = Vec::from_iter(absent.find_map(|path| sandbox_warning(path)));
+    let absent = expected.iter().filter(|path| !path.exists() && !patterns.excludes(path));
+    let mut warnings = ServiceUnit::read().sandbox_warnings(absent.map(PathBuf::as_path));
     if compared.is_empty() {
         warnings.push(
             "`consistency.files` matches no file, so the load balancer's configuration is not compared; list its paths \

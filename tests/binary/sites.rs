@@ -1,6 +1,8 @@
 //! `init`, `import`, `check --cloud` and `status` beside a real nginx or HAProxy, on a LAN in a network namespace.
 
+mod certificates;
 mod comparative;
+mod files;
 
 use std::fs;
 use std::net::TcpStream;
@@ -151,13 +153,14 @@ impl Node {
         Process::spawn(daemon, &self.directory.path().join("daemon.log"))
     }
 
-    /// Runs the daemon until its status contains `text`.
-    fn wait_for_status(&self, text: &str) {
+    /// Runs the daemon until its status contains `text`, and returns that status.
+    fn wait_for_status(&self, text: &str) -> String {
         let _daemon = self.start_daemon();
         wait_until(text, || {
             std::thread::sleep(std::time::Duration::from_millis(500));
             self.run("status --socket ROOT/socket").stdout.contains(text)
         });
+        self.run("status --socket ROOT/socket").stdout
     }
 
     fn wait_for_log(&self, text: &str) {

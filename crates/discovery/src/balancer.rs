@@ -11,7 +11,10 @@ use vipward_sys::procfs::{self, Process};
 
 use crate::reader::Reader;
 use crate::view::View;
-use crate::{Container, Files, Listener, Proxy, haproxy, nginx, process, sockets};
+use crate::{
+    Container, Files, HTTPS_PORT, Listener, Protocol, Proxy, TlsServer, haproxy, nginx, process,
+    sockets,
+};
 
 /// A running instance of nginx, one of its derivatives, or HAProxy. Names and paths are untrusted text.
 #[derive(Clone, Debug)]
@@ -40,6 +43,8 @@ pub struct Balancer {
     pub error_log: Option<PathBuf>,
     /// The open TCP and UDP sockets in the host's network, ordered by port.
     pub listeners: Vec<Listener>,
+    /// The servers that a container's templates declare for port 443.
+    pub template_servers: Vec<TlsServer>,
     /// Whether the address of a listener contains a variable whose value is unknown.
     pub has_unresolved_address: bool,
     /// The ports of the HTTP backends that have nginx's `max_conns`.
@@ -65,8 +70,14 @@ impl Balancer {
         });
 
         let redirect_targets = Arc::new(reader.redirect_targets);
+        let template_servers = sockets::https_servers(&reader.declared_in_templates);
         for listener in &mut listeners {
             listener.frontend.redirect_targets = Arc::clone(&redirect_targets);
+            if listener.frontend.protocol == Protocol::Unknown
+                && listener.address.port() == HTTPS_PORT
+            {
+                listener.frontend.tls_servers.clone_from(&template_servers);
+            }
         }
 
         if let Some(container) = container.as_mut().filter(|container| container.has_own_network) {
@@ -95,11 +106,18 @@ impl Balancer {
             pid_file,
             error_log: reader.error_log.and_then(|path| reader.view.locate(&path)),
             listeners,
+            template_servers,
             has_unresolved_address: reader.has_unresolved_address,
             limited_backend_ports: reader.limited_backend_ports,
             files: reader.view.translate(reader.files),
             unknown: reader.unknown,
         }
+    }
+
+    /// Whether the whole configuration has been read.
+    #[must_use]
+    pub fn is_fully_known(&self) -> bool {
+        self.unknown.is_empty() && self.files.unmounted.is_empty()
     }
 
     /// How to find this load balancer again after a restart.

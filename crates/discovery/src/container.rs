@@ -67,6 +67,12 @@ impl Balancer {
         self.container.as_ref().is_some_and(|container| container.has_own_network)
     }
 
+    /// Whether any process in the load balancer's network listens on a TCP port. Blocks.
+    #[must_use]
+    pub fn network_has_port(&self, port: u16) -> bool {
+        sockets::is_open(self.pid, port)
+    }
+
     /// Connects to an address of this host, and returns the container's listener at which the connection has arrived.
     /// That works with DNAT, which preserves the client's port, but not with a proxy. Blocks.
     #[must_use]

@@ -1,7 +1,6 @@
 //! The files of a load balancer, by the way in which it uses them.
 
 use std::collections::{BTreeSet, HashSet};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
@@ -46,6 +45,10 @@ pub struct Files {
     pub unmounted: BTreeSet<PathBuf>,
     /// The host's directory that a container mounts as its configuration directory.
     pub mounted_directory: Option<PathBuf>,
+    /// The files and directories of the host that a container mounts.
+    pub mount_roots: BTreeSet<PathBuf>,
+    /// The mounted templates of the official nginx image, and directories of them.
+    pub templates: BTreeSet<PathBuf>,
     /// Whether links among these files may be followed.
     pub links: Links,
 }
@@ -96,14 +99,6 @@ impl Files {
         }
         self.written.insert(pattern);
     }
-}
-
-/// Whether the permissions of `path`, or of a directory above it, keep other users from reading it. Blocks.
-#[must_use]
-pub fn is_private(path: &Path) -> bool {
-    let lacks = |path: &Path, bit: u32| path.metadata().is_ok_and(|it| it.mode() & bit == 0);
-    let is_enclosed = |path: &Path| path.ancestors().skip(1).any(|it| lacks(it, 0o001));
-    lacks(path, 0o004) || is_enclosed(path) || path.canonicalize().is_ok_and(|it| is_enclosed(&it))
 }
 
 pub(crate) fn matches_any(patterns: &BTreeSet<String>, path: &Path) -> bool {

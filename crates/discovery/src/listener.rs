@@ -5,10 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::{Route, Routes};
+use crate::{Route, Routes, TlsServer};
 
 /// The name of the HAProxy frontend, or of the nginx server, that an operator adds for vipward's health checks.
 pub const HEALTH_LISTENER: &str = "vipward-health";
+/// The port on which a listener of an unknown kind is tested for TLS.
+pub const HTTPS_PORT: u16 = 443;
 
 /// An open socket of the load balancer.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -59,6 +61,8 @@ pub struct Frontend {
     pub ipv6_only: bool,
     /// The servers, in the order of the configuration.
     pub sites: Vec<Site>,
+    /// All certificates and server names, if the listener terminates TLS.
+    pub tls_servers: Vec<TlsServer>,
     /// Whether the listener is named [`HEALTH_LISTENER`].
     pub is_health_listener: bool,
     /// The routes of nginx for a request without a known server name.

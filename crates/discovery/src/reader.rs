@@ -25,6 +25,7 @@ pub(crate) struct Reader {
     pub(crate) view: View,
     pub(crate) files: Files,
     pub(crate) declared: Vec<Declared>,
+    pub(crate) declared_in_templates: Vec<Declared>,
     pub(crate) pid_file: Option<PathBuf>,
     pub(crate) error_log: Option<PathBuf>,
     pub(crate) test_arguments: Vec<String>,

@@ -12,12 +12,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use vipward_manifest::{Patterns, Recommendation, literal_pattern};
+use vipward_manifest::{BACKUP_NAMES, Patterns, Recommendation, literal_pattern};
 use vipward_sys::file::Links;
 use walkdir::WalkDir;
 
 use crate::files::matches_any;
-use crate::{Files, Proxy, is_private};
+use crate::{Files, Proxy};
 
 /// Limits on the search for subdirectories.
 const MAX_ENTRIES: usize = 5_000;
@@ -25,25 +25,19 @@ const MAX_SUBDIRECTORIES: usize = 50;
 /// `consistency.files` holds 64 patterns. Longer lists are combined, so that room remains for exclusions.
 const MAX_COMPARED: usize = 32;
 const MAX_LISTED: usize = 8;
-/// The names of manual backups, such as `nginx.conf.20261229`. They are less certain than the usual leftovers, so they
-/// are excluded only where discovery shows that the load balancer does not read them.
-const BACKUP_NAMES: &str =
-    "*{.conf[._-]*[0-9],.cfg[._-]*[0-9],[._-]20[0-9][0-9][01-]*[0-9],.backup,.bkp,[_-]bak}";
+const COMPOSE_FILES: &str = "{*.env,.env.*,*compose*.yml,*compose*.yaml}";
 
 impl Files {
     /// The patterns that compare these files; `None` if no file is known. Blocks.
     #[must_use]
     pub fn recommendation(&self, proxy: Proxy) -> Option<Recommendation> {
-        let main = self.main.as_ref()?;
-        let root = match self.links {
-            Links::Follow => main.parent().filter(|directory| is_dedicated(directory)),
-            Links::Refuse => self.mounted_directory.as_deref(),
-        };
+        self.main.as_ref()?;
+        let root = self.root();
         let mut patterns = match root {
             Some(root) => self.compare_directory(proxy, root),
             None => Recommendation::without_files(),
         };
-        patterns.compared.extend(self.outside(root));
+        patterns.compared.extend(self.outside(root).into_iter().take(MAX_COMPARED));
 
         for exclusions in [&mut patterns.binaries, &mut patterns.leftovers, &mut patterns.state] {
             exclusions.retain(|it| self.is_harmless(it));
@@ -52,21 +46,48 @@ impl Files {
         self.exclude_non_configuration(&mut patterns);
         patterns.exemptions = self.exemptions(&patterns.patterns());
 
-        // Once the daemon has access to a private directory, it can read the other files there too.
-        let private = self.inputs().filter(|it| is_private(it)).map(|file| {
-            match file.ancestors().skip(1).filter(|it| is_private(it)).last() {
-                Some(directory) => format!("{}/**", literal_pattern(directory)),
-                None => literal_pattern(file),
-            }
-        });
-        let targets = self
-            .inputs()
-            .filter(|it| it.is_symlink())
-            .flat_map(|it| it.canonicalize())
-            .filter(|it| is_private(it));
-        patterns.digest_only =
-            combine(private.chain(targets.map(|it| literal_pattern(&it))).collect());
+        self.protect_secrets(&mut patterns, root);
         Some(patterns)
+    }
+
+    /// The patterns that compare a directory of the operator's choice. Blocks.
+    #[must_use]
+    pub fn recommendation_for(&self, proxy: Proxy, directory: &Path) -> Recommendation {
+        let mut patterns = Recommendation::for_directory(directory, proxy.usual_directories());
+        self.protect_secrets(&mut patterns, Some(directory));
+        patterns
+    }
+
+    /// The patterns for which [`Self::recommendation`] has no room. Blocks.
+    pub fn omitted_patterns(&self) -> impl Iterator<Item = String> {
+        self.outside(self.root()).into_iter().skip(MAX_COMPARED)
+    }
+
+    /// The patterns of the mounted templates. Blocks.
+    pub fn template_patterns(&self) -> impl Iterator<Item = String> {
+        let below = |path: &Path| if path.is_dir() { "/**/*template" } else { "" };
+        self.templates.iter().map(move |path| literal_pattern(path) + below(path))
+    }
+
+    /// The directory that is compared whole.
+    fn root(&self) -> Option<&Path> {
+        match self.links {
+            Links::Follow => {
+                self.main.as_ref()?.parent().filter(|directory| is_dedicated(directory))
+            }
+            Links::Refuse => self.mounted_directory.as_deref(),
+        }
+    }
+
+    fn protect_secrets(&self, patterns: &mut Recommendation, root: Option<&Path>) {
+        // A Compose project may mount its own directory.
+        if let Some(root) = root.filter(|_| self.links == Links::Refuse) {
+            let exclusion = format!("!{}/{COMPOSE_FILES}", literal_pattern(root));
+            patterns.compose.extend(self.is_harmless(&exclusion).then_some(exclusion));
+        }
+
+        let compared = Patterns::parse(&patterns.patterns()).unwrap_or_default();
+        patterns.digest_only = combine(self.private_patterns(&compared.with_links(self.links)));
     }
 
     /// The files that determine what the load balancer serves, except its own keys and certificates.
@@ -83,7 +104,7 @@ impl Files {
     fn exemptions(&self, texts: &[String]) -> Vec<String> {
         let patterns = Patterns::parse(texts).unwrap_or_default();
         let backend_trust = self.backend_trust.difference(&self.server_certificates);
-        let used = self.inputs().chain(backend_trust.filter(|path| !is_private(path)));
+        let used = self.inputs().chain(backend_trust.filter(|path| !self.is_private(path)));
 
         // A repair copies a link only with its target.
         let with_targets =
@@ -185,12 +206,13 @@ impl Files {
         let files = by_directory(
             self.inputs().filter(|file| is_outside(file) && !matches_any(&includes, file)),
         );
+        let templates = self.template_patterns().filter(|pattern| is_outside(Path::new(pattern)));
 
         includes
             .iter()
             .map(|it| from_shell(it))
             .chain(files.filter(is_valid))
-            .take(MAX_COMPARED)
+            .chain(templates)
             .collect()
     }
 

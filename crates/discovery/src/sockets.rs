@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use vipward_manifest::MainProcess;
 use vipward_sys::procfs;
 use vipward_sys::tcp_table::{self, TcpState};
 
 use crate::listener::Declared;
-use crate::{Frontend, Listener, Protocol, Proxy};
+use crate::{Frontend, HTTPS_PORT, Listener, Protocol, Proxy, TlsServer};
 
 /// How many descriptors of a process are examined. Listeners are opened before any connection.
 const MAX_DESCRIPTORS: usize = 70_000;
@@ -69,7 +69,51 @@ fn frontend(address: SocketAddr, is_udp: bool, declared: &[Declared]) -> Option<
         merged.sites.extend(frontend.sites.iter().cloned());
         merged.sites.truncate(MAX_SITES);
     }
+
+    merged.tls_servers =
+        if merged.tls && !is_udp { tls_servers(address, declared) } else { Vec::new() };
     Some(merged)
+}
+
+/// The servers of a TCP socket, whose first server is the default unless a different one is declared.
+fn tls_servers(address: SocketAddr, declared: &[Declared]) -> Vec<TlsServer> {
+    let on_port = declared.iter().filter(|directive| {
+        directive.ports.contains(&address.port()) && directive.frontend.protocol != Protocol::Udp
+    });
+    let (own, others): (Vec<&Declared>, _) =
+        on_port.partition(|directive| directive.ip.is_none_or(|ip| ip == address.ip()));
+
+    let mut servers: Vec<_> =
+        own.iter().flat_map(|directive| directive.frontend.tls_servers.clone()).collect();
+    if !servers.iter().any(|server| server.is_default)
+        && let Some(first) = servers.first_mut()
+    {
+        first.is_default = true;
+    }
+
+    // nginx also serves specific addresses through a wildcard socket, where a name alone may not select their servers.
+    let shares_socket =
+        |ip: IpAddr| address.ip().is_unspecified() && ip.is_ipv4() == address.is_ipv4();
+    let specific = others.iter().filter(|directive| directive.ip.is_some_and(shares_socket));
+    let specific = specific.flat_map(|directive| directive.frontend.tls_servers.clone());
+    servers.extend(specific.map(|server| TlsServer {
+        is_guessed: true,
+        is_default: false,
+        ..server
+    }));
+    servers
+}
+
+/// The servers that `declared` has for the usual HTTPS socket.
+pub(crate) fn https_servers(declared: &[Declared]) -> Vec<TlsServer> {
+    let frontend = frontend(([0; 4], HTTPS_PORT).into(), false, declared);
+    frontend.unwrap_or_default().tls_servers
+}
+
+/// Whether any process in the network of the process `pid` listens on a TCP port.
+pub(crate) fn is_open(pid: i32, port: u16) -> bool {
+    let tables = ["tcp", "tcp6"].into_iter().flat_map(|table| addresses(pid, table, false, None));
+    tables.flatten().any(|address| address.port() == port)
 }
 
 /// The listening addresses in one of the kernel's tables, restricted to `inodes` if they are known.

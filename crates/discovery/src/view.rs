@@ -88,9 +88,7 @@ impl View {
 
     /// Replaces the container's paths with the host's, and records the configuration that the host does not have.
     pub(crate) fn translate(&self, files: Files) -> Files {
-        if self.0.is_none() {
-            return files;
-        }
+        let Some(mounts) = &self.0 else { return files };
 
         let stock: Vec<_> = STOCK_FILES.into_iter().flat_map(Pattern::new).collect();
         let used = files.inputs().cloned().chain(files.includes.iter().map(PathBuf::from));
@@ -121,6 +119,8 @@ impl View {
             written_directories: paths(&files.written_directories),
             unmounted: unmounted.collect(),
             mounted_directory: directory.and_then(|path| self.locate(path)),
+            mount_roots: mounts.shared.iter().map(|mount| mount.source.clone()).collect(),
+            templates: paths(&files.templates),
             links: Links::Refuse,
         }
     }

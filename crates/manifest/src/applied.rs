@@ -8,8 +8,7 @@
 //! - HAProxy: the newest worker if there is a master process, otherwise the process itself.
 //! - Other programs: the process itself. A reload that starts no process is not detected.
 //!
-//! A container keeps the old version of a mounted file that was replaced. A file that no mount shows to the container is
-//! therefore loaded only when the container starts.
+//! A container loads some files only when it starts; see [`crate::LoadedBy`].
 //!
 //! Only the first scan after a load depends on the clock: a file counts as unapplied if its inode changed after the
 //! load. Later scans compare contents with those remembered for that load, also across restarts of the daemon, so

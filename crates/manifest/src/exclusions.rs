@@ -9,10 +9,18 @@ use crate::Locator;
 
 /// The names of the backups and copies that editors, configuration management and package managers leave behind.
 const LEFTOVERS: &str = "*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}";
+/// The names of manual backups, such as `nginx.conf.20261229`. They are less certain than the usual leftovers, so they
+/// are excluded only where discovery shows that the load balancer does not read them.
+pub const BACKUP_NAMES: &str =
+    "*{.conf[._-]*[0-9],.cfg[._-]*[0-9],[._-]20[0-9][0-9][01-]*[0-9],.backup,.bkp,[_-]bak}";
+/// The usual directories of keys and certificates.
+const CERTIFICATE_DIRECTORIES: &str = "{ssl,certs}/**";
 /// The names of the files of an open editor. A load balancer skips hidden files when it includes a whole directory.
 const EDITOR_FILES: &str = ".{*.sw?,#*}";
 /// The usual names of keys, certificates and the files that are renewed with them.
 const CERTIFICATES: &str = "*.{key,pem,crt,cer,csr,der,ocsp,p12,pfx}";
+/// The shorter list of release 0.3.0.
+const EARLIER_CERTIFICATES: &str = "*.{key,pem}";
 /// The names of dynamic modules and libraries. Without an underscore, the name may be that of a site in the domain `.so`.
 const LIBRARIES: &str = "{*_*.so,*.so.[0-9]*}";
 /// Version control data differs between two checkouts of one commit. In a submodule, `.git` is a file.
@@ -63,6 +71,8 @@ pub struct Recommendation {
     pub leftovers: Vec<String>,
     /// The exclusions of version control data, logs and state files.
     pub state: Vec<String>,
+    /// The exclusions of a Compose project's definition and environment.
+    pub compose: Vec<String>,
     /// The exclusions of files that the daemon cannot read.
     pub unreadable: Vec<String>,
     /// The `!!` patterns of the configuration files that an exclusion would match.
@@ -101,7 +111,10 @@ impl Recommendation {
         let root = literal_pattern(root);
         let mut files = Self {
             compared: vec![format!("{root}/**/*")],
-            keys: vec![format!("!{root}/{{ssl,certs}}/**"), format!("!{root}/**/{CERTIFICATES}")],
+            keys: vec![
+                format!("!{root}/{CERTIFICATE_DIRECTORIES}"),
+                format!("!{root}/**/{CERTIFICATES}"),
+            ],
             binaries: vec![format!("!{root}/**/{LIBRARIES}")],
             ..Self::without_files()
         };
@@ -144,7 +157,7 @@ impl Recommendation {
         text
     }
 
-    fn sections(&self) -> [(Option<&str>, &[String]); 7] {
+    fn sections(&self) -> [(Option<&str>, &[String]); 8] {
         let leftovers =
             "Editor, backup and package leftovers, except in directories that are included whole.";
         [
@@ -159,10 +172,28 @@ impl Recommendation {
             ),
             (Some(leftovers), &self.leftovers),
             (Some("Version control data, logs and state files."), &self.state),
+            (Some("Compose files, which may hold secrets."), &self.compose),
             (Some("Not compared, because the vipward user cannot read them."), &self.unreadable),
             (Some("Configuration that is compared despite these exclusions."), &self.exemptions),
         ]
     }
+}
+
+/// Whether `pattern` is one of the exclusions that are generated for every site. Unlike any other exclusion, it does not
+/// show that the operator has decided about a file.
+#[must_use]
+pub fn is_standard_exclusion(pattern: &str) -> bool {
+    let endings = [
+        LEFTOVERS,
+        BACKUP_NAMES,
+        EDITOR_FILES,
+        CERTIFICATE_DIRECTORIES,
+        CERTIFICATES,
+        EARLIER_CERTIFICATES,
+        LIBRARIES,
+    ];
+    VERSION_CONTROL.contains(&pattern)
+        || pattern.starts_with('!') && endings.iter().any(|ending| pattern.ends_with(ending))
 }
 
 fn is_match(pattern: &str, path: &Path) -> bool {

@@ -12,6 +12,7 @@ mod entry;
 mod exclusions;
 mod external;
 mod lines;
+mod loaded_by;
 mod locator;
 mod main_process;
 mod mask;
@@ -34,8 +35,12 @@ pub use compare::*;
 pub use content::{ContentError, content};
 pub use digest::ParseHashError;
 pub use entry::*;
-pub use exclusions::{Proxy, Recommendation, exclusion, literal_pattern, toml_string};
+pub use exclusions::{
+    BACKUP_NAMES, Proxy, Recommendation, exclusion, is_standard_exclusion, literal_pattern,
+    toml_string,
+};
 pub use external::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, SharedConfigEntry};
+pub use loaded_by::{LoadedBy, is_template};
 pub use locator::Locator;
 pub use main_process::MainProcess;
 pub use normalise::{Hasher, MAX_IGNORED_LINE_LENGTH, Rules, Variables};

@@ -83,6 +83,12 @@ impl Patterns {
         self.wanted.is_match(path) && !self.excludes(path) && !is_staged(path)
     }
 
+    /// Whether a pattern without `!` matches this path, even if it is excluded.
+    #[must_use]
+    pub fn includes(&self, path: &Path) -> bool {
+        self.wanted.is_match(path)
+    }
+
     /// Whether a `!` pattern excludes this path.
     #[must_use]
     pub fn excludes(&self, path: &Path) -> bool {

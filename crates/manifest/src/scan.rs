@@ -24,7 +24,7 @@ use crate::read::{Content, ReadError, Reader, is_named_as_key};
 use crate::settings::Settings;
 use crate::stamp::{Meta, Stamp};
 use crate::walk::{Resolved, Walk, WalkEntry, walk};
-use crate::{Entry, EntryName, FileFacts, Hash, Locator, Manifest};
+use crate::{Entry, EntryName, FileFacts, Hash, LoadedBy, Locator, Manifest};
 
 /// The limits for all files together.
 const LIMITS: Limits = Limits { files: 20_000, bytes: 1 << 30 };
@@ -269,9 +269,11 @@ impl Scanner {
         self.forget(load, walk.partial, entries);
     }
 
-    /// The container's start, if no mount shows `path` to the container, so that a reload does not load that file.
-    fn start_if_detached(&self, path: &str) -> Option<Load> {
-        self.mounts.as_ref().filter(|mounts| !mounts.shows(path.as_ref()))?;
+    /// The container's start, if a reload does not load `path`.
+    fn start_if_required(&self, path: &str) -> Option<Load> {
+        self.mounts
+            .as_ref()
+            .filter(|mounts| LoadedBy::of(mounts, path.as_ref()) == LoadedBy::Restart)?;
         self.instance.as_ref().map(Instance::start)
     }
 
@@ -284,7 +286,7 @@ impl Scanner {
         load: Option<Load>,
         accounts: &Accounts,
     ) -> Option<Entry> {
-        let start = self.start_if_detached(&found.path);
+        let start = self.start_if_required(&found.path);
         let known = self.known.get_mut(&found.path)?;
         let mut changed = meta.stamp.changed;
         let mut is_key = is_named_as_key(Path::new(&found.path));
@@ -319,17 +321,22 @@ impl Scanner {
     /// unapplied entry.
     fn forget(&mut self, load: Option<Load>, partial: bool, entries: &mut Vec<(EntryName, Entry)>) {
         let same_load = load.is_some() && load == self.load;
-        let scans = self.scans;
-        self.known.retain(|path, known| {
-            if known.seen == scans || partial {
+        let same_process =
+            load.zip(self.load).is_some_and(|(now, before)| now.is_of_same_process(before));
+
+        let mut files = std::mem::take(&mut self.known);
+        files.retain(|path, known| {
+            if known.seen == self.scans || partial {
                 return true;
             }
-            let loaded = same_load && known.loaded.is_some();
+            let is_in_effect = same_load || same_process && self.start_if_required(path).is_some();
+            let loaded = is_in_effect && known.loaded.is_some();
             if loaded {
                 entries.push((EntryName::File(path.clone()), Entry::removed()));
             }
             loaded
         });
+        self.known = files;
     }
 
     fn problem(&self, path: &str, why: String, accounts: &Accounts) -> Entry {

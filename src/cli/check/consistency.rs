@@ -9,7 +9,7 @@ use super::super::print::err;
 use super::Findings;
 use crate::daemon::NodeIdentity;
 use crate::site::service_unit::{
-    SERVICE_USER, ServiceUnit, is_digest_only, read_access_command, unreadable_advice,
+    SERVICE_USER, ServiceUnit, is_denied, needs_access, read_access_command, unreadable_advice,
 };
 
 /// The file with which the systemd unit starts the daemon.
@@ -60,13 +60,15 @@ pub(super) async fn check(identified: &NodeIdentity, path: &Path, findings: &mut
 
     for (name, message) in problems {
         let advice = match &name {
-            EntryName::File(path) if is_digest_only(&settings, Path::new(path)) => {
+            EntryName::File(path)
+                if is_denied(&message) && needs_access(&settings, Path::new(path)) =>
+            {
                 format!("; let the service read it: `{}`", read_access_command())
             }
             EntryName::File(path)
                 if identified.config.consistency.pid_file() != Some(Path::new(path)) =>
             {
-                format!("; {}", unreadable_advice([Path::new(path)].into_iter()))
+                format!("; {}", unreadable_advice(&[(path.into(), message.clone())]))
             }
             EntryName::File(_)
             | EntryName::Shared

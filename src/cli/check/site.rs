@@ -53,8 +53,10 @@ pub(super) async fn check(
 
         let destinations: Vec<_> =
             groups.iter().flat_map(|it| site::destinations(config, it, me)).collect();
-        let survey = site::certificates::survey(&balancer.listeners, &destinations, &[]).await;
-        warnings.extend(survey.expiring.into_iter().chain(survey.unmonitored));
+        let checks: Vec<_> = config.checks_of(me).cloned().collect();
+        let survey =
+            site::certificates::survey(balancer.clone().into(), &destinations, &checks).await;
+        warnings.extend([survey.expiring, survey.expiring_with_check, survey.unmonitored].concat());
 
         for group in groups {
             warnings.extend(try_probe(config, group, me, balancer, findings).await);

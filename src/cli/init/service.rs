@@ -127,7 +127,7 @@ impl Service {
         }
 
         let files = match plan.config_dir {
-            Some(ConfigDir(None)) => Recommendation::default(),
+            Some(ConfigDir(None)) => subject.no_files(),
             Some(_) | None => subject.files(config, me, plan.given_directory()),
         };
         let probes: Vec<Probe> = service.probes.values().cloned().collect();
@@ -181,7 +181,7 @@ impl Service {
             self.warnings.push(format!(
                 "the published ports of {name} are not bridged, so their clients wait for the VIP to move; `seamless` \
                  requires host networking"
-));
+            ));
         }
     }
 
@@ -219,7 +219,7 @@ impl Service {
         } else {
             self.warnings.push(format!(
                 "port {port} is open, but no process is named {name}, so the process check was omitted; is --balancer right?"
-));
+            ));
         }
     }
 

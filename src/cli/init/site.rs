@@ -9,7 +9,7 @@ use super::files::NewFile;
 use super::{Failure, pull_drop_in};
 use crate::cli::block_on;
 use crate::daemon::NodeIdentity;
-use crate::site::service_unit::{ServiceUnit, is_digest_only, unreadable_advice};
+use crate::site::service_unit::{ServiceUnit, is_denied, needs_access, unreadable_advice};
 use crate::site::{self, fit};
 
 const ORDERING_PATH: &str = "/etc/systemd/system/vipward.service.d/load-balancer.conf";
@@ -66,8 +66,9 @@ fn unreadable_private_files(settings: &Settings) -> Result<Vec<(PathBuf, String)
     }
     let unreadable = ServiceUnit::read().unreadable_files(settings).map_err(Failure::Failed)?;
 
-    let (private, mut others): (Vec<_>, Vec<_>) =
-        unreadable.into_iter().partition(|(path, _)| is_digest_only(settings, path));
+    let (private, mut others): (Vec<_>, Vec<_>) = unreadable
+        .into_iter()
+        .partition(|(path, message)| is_denied(message) && needs_access(settings, path));
     if others.is_empty() {
         return Ok(private);
     }
@@ -75,9 +76,9 @@ fn unreadable_private_files(settings: &Settings) -> Result<Vec<(PathBuf, String)
     others.truncate(MAX_NAMED_FILES);
     let messages: Vec<&str> = others.iter().map(|(_, message)| message.as_str()).collect();
     Err(Failure::Failed(format!(
-        "{}\nnothing was written, because the service could not compare these files; correct their permissions, {}; \
+        "{}\nnothing was written, because the service could not compare these files; {}; \
          then repeat this command",
         messages.join("\n"),
-        unreadable_advice(others.iter().map(|(path, _)| path.as_path()))
+        unreadable_advice(&others)
     )))
 }

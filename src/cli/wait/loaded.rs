@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
 use vipward_admin::api::{Client, ClientError};
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::{Load, Locator, printable};
+use vipward_manifest::{Load, LoadedBy, Locator, is_template, printable};
 
 use super::conditions::{self, Condition, Unmet};
 use crate::site::config_test::ConfigTest;
@@ -42,7 +42,9 @@ async fn problem(client: &Client) -> Result<Option<String>, ClientError> {
     let pending = may_need_reload(balancer, &unloaded.files);
     if let Some(container) = balancer.and_then(|balancer| balancer.container.as_ref())
         && let Some(files) =
-            file_list(pending.iter().filter(|path| !container.mounts.shows(Path::new(path))))
+            file_list(pending.iter().filter(|path| {
+                LoadedBy::of(&container.mounts, Path::new(path)) == LoadedBy::Restart
+            }))
     {
         return Ok(Some(format!(
             "the load balancer has not loaded the change to {files}; restart its container, or use --allow-unloaded"
@@ -100,9 +102,11 @@ async fn failed_test(balancer: &Balancer) -> Option<String> {
 fn may_need_reload<'a>(balancer: Option<&Balancer>, files: &'a [String]) -> Vec<&'a String> {
     let Some(balancer) = balancer else { return files.iter().collect() };
     let needs_reload = balancer.files.needs_reload();
-    let is_complete = balancer.unknown.is_empty() && balancer.files.unmounted.is_empty();
+    let mounts = balancer.container.as_ref().map(|container| &container.mounts);
     let is_pending = |path: &Path| {
-        needs_reload(path) || !is_complete && !balancer.files.referenced.contains(path)
+        needs_reload(path)
+            || mounts.is_some_and(|mounts| is_template(mounts, path))
+            || !balancer.is_fully_known() && !balancer.files.referenced.contains(path)
     };
 
     files.iter().filter(|path| is_pending(Path::new(path))).collect()

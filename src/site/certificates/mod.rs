@@ -1,85 +1,91 @@
 //! Reads the certificates that the load balancer presents, whichever protocol follows the handshake.
+//!
+//! ```text
+//!  Balancer ──> ports: listeners ──> plan: server names ──> handshakes ──> Survey, with the gaps from coverage
+//! ```
+
+mod coverage;
+mod plan;
+mod ports;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use tokio::time::timeout;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 use vipward_config::{Check, CheckKind};
-use vipward_discovery::Listener;
+use vipward_core::{CertificateState, Handshakes};
+use vipward_discovery::{Balancer, Listener};
 use vipward_host::checks::expiry_warning;
 use vipward_sys::http::{
-    CertificateValidity, HttpOptions, HttpTarget, ProxyProtocol, presented_certificate,
+    Certificate, HttpOptions, HttpTarget, Presented, ProxyProtocol, presented_certificate,
 };
 
-use super::{client_address, local_addresses, port_ranges};
+pub(crate) use self::plan::listeners;
+use super::{client_address, local_addresses};
 
-const MAX_CERTIFICATES: usize = 64;
+const MAX_HANDSHAKES: usize = 1024;
 const CONCURRENT_HANDSHAKES: usize = 4;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The result of one handshake for each certificate.
+/// The result of one handshake for each server name.
 #[derive(Default)]
 pub(crate) struct Survey {
     /// The ports that have presented a certificate.
     pub(crate) ports: BTreeSet<u16>,
-    /// A warning for each certificate that is overdue for renewal.
+    /// A warning for each certificate that is overdue for renewal, and that no check reports.
     pub(crate) expiring: Vec<String>,
-    /// The names of the certificates that have expired.
+    /// The same warnings for the certificates that a check reports.
+    pub(crate) expiring_with_check: Vec<String>,
+    /// The names of the expired certificates that every release examines.
     pub(crate) expired: Vec<String>,
+    /// The known results, which the nodes compare.
+    pub(crate) results: Handshakes,
     /// Warnings about the certificates that could not be read.
     pub(crate) unmonitored: Vec<String>,
+    /// Whether a listener has presented no certificate at all.
+    pub(crate) has_silent_listener: bool,
 }
 
-/// Reads the certificates that none of `checks` reports. `destinations` are the addresses at which clients arrive.
-pub(crate) async fn survey(all: &[Listener], destinations: &[IpAddr], checks: &[Check]) -> Survey {
-    let mut unchecked = listeners(all);
-    unchecked.retain(|listener| !checks.iter().any(|it| reports(it, listener)));
+/// The port and the server name of an HTTPS check of this host.
+type Checked = (u16, Option<String>);
 
-    let mut survey = Survey::default();
-    if unchecked.len() > MAX_CERTIFICATES {
-        unchecked.truncate(MAX_CERTIFICATES);
-        survey.unmonitored.push(format!(
-            "only {MAX_CERTIFICATES} certificates are monitored without a check (docs/certificates.md)"
-        ));
-    }
+struct Handshake<'a> {
+    listener: &'a Listener,
+    name: Option<String>,
+    /// Whether release 0.4.0 makes this handshake too. It assumes that a peer lists no other certificate as expired.
+    is_in_every_release: bool,
+    response: Option<Presented>,
+}
 
-    let local = &local_addresses().await;
-    let handshake = |listener| async move { (read(&listener, local).await, listener) };
-    let results: Vec<_> =
-        stream::iter(unchecked).map(handshake).buffered(CONCURRENT_HANDSHAKES).collect().await;
+/// Surveys a discovered load balancer, including a container's published ports. `destinations` are the addresses at which
+/// clients arrive.
+pub(crate) async fn survey(
+    balancer: Arc<Balancer>,
+    destinations: &[IpAddr],
+    checks: &[Check],
+) -> Survey {
+    let local = local_addresses().await;
+    let checked: Vec<_> = checks.iter().filter_map(|check| checked(check, &local)).collect();
 
-    let (mut needs_vip, mut unanswered) = (BTreeSet::new(), BTreeSet::new());
-    for (validity, listener) in results {
-        let port = listener.address.port();
-        if let Some(validity) = validity {
-            let name = name(server_name(&listener), port);
-            survey.expiring.extend(expiry_warning(&name, validity));
-            survey.expired.extend(validity.time_to_expiry().is_zero().then_some(name));
-        }
+    let search = {
+        let (balancer, checked) = (Arc::clone(&balancer), checked.clone());
+        spawn_blocking(move || ports::further(&balancer, &local, &checked))
+    };
+    let further = search.await.unwrap_or_default();
 
-        match validity {
-            Some(_) => survey.ports.insert(port),
-            None if destinations.contains(&listener.address.ip()) => needs_vip.insert(port),
-            None => unanswered.insert(port),
-        };
-    }
-
-    for (ports, reason) in [
-        (
-            needs_vip,
-            "its listener is bound only to the VIP; let the load balancer also listen on 127.0.0.1 with that port",
-        ),
-        (unanswered, "a TLS handshake returned none"),
-    ] {
-        let ports = port_ranges(&ports).join(", ");
-        survey.unmonitored.extend((!ports.is_empty()).then(|| {
-            format!("a certificate on TCP {ports} can expire unnoticed on a standby, because {reason} (docs/certificates.md)")
-        }));
-    }
-
+    let mut survey = examine(&balancer.listeners, &further.listeners, destinations, &checked).await;
+    survey.unmonitored.extend(further.warnings);
     survey
+}
+
+/// Surveys the listeners of a load balancer that has no checks yet.
+pub(crate) async fn survey_listeners(listeners: &[Listener], destinations: &[IpAddr]) -> Survey {
+    examine(listeners, &[], destinations, &[]).await
 }
 
 /// Identifies a certificate in the same way on every node. The result follows the words "the certificate".
@@ -90,49 +96,128 @@ pub(crate) fn name(server_name: Option<&str>, port: u16) -> String {
     }
 }
 
-/// For each certificate, a TLS listener that is reduced to one site with that certificate.
-pub(crate) fn listeners(all: &[Listener]) -> Vec<Listener> {
-    let mut secure: Vec<_> = all.iter().filter(|it| it.is_tcp() && it.frontend.tls).collect();
-    secure.sort_by_key(|it| it.loopback_address().is_none());
+async fn examine(
+    own: &[Listener],
+    further: &[Listener],
+    destinations: &[IpAddr],
+    checked: &[Checked],
+) -> Survey {
+    let mut survey = Survey::default();
+    let mut handshakes = plan::handshakes(own, further, checked);
+    if handshakes.len() > MAX_HANDSHAKES {
+        handshakes.truncate(MAX_HANDSHAKES);
+        survey.unmonitored.push(format!("only {MAX_HANDSHAKES} server names are tested for a wrong certificate (docs/certificates.md)"));
+    }
 
-    let (mut ports, mut certificates, mut found) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for listener in secure {
-        let (port, sites) = (listener.address.port(), &listener.frontend.sites);
-        let is_new_port = ports.insert(port);
-        if sites.iter().all(|it| it.certificate.is_none()) {
-            found.extend(is_new_port.then(|| listener.clone()));
-            continue;
-        }
+    let local = local_addresses().await;
+    let targets: Vec<_> = handshakes.iter().map(|handshake| handshake.target(&local)).collect();
+    let responses = stream::iter(targets).map(read).buffered(CONCURRENT_HANDSHAKES);
+    let responses: Vec<_> = responses.take_until(sleep(SURVEY_TIMEOUT)).collect().await;
+    for (handshake, response) in handshakes.iter_mut().zip(responses) {
+        handshake.response = response;
+    }
 
-        // One name can select different certificates on different ports.
-        for site in sites.iter().filter(|it| certificates.insert((port, &it.certificate))) {
-            let mut reduced = listener.clone();
-            reduced.frontend.sites = vec![site.clone()];
-            found.push(reduced);
+    survey.add_expiry(&handshakes, checked);
+    survey.add_results(&handshakes);
+    survey.add_gaps(&handshakes, destinations, checked);
+    survey
+}
+
+async fn read(target: Option<HttpTarget>) -> Option<Presented> {
+    timeout(HANDSHAKE_TIMEOUT, presented_certificate(&target?)).await.ok()?
+}
+
+fn checked(check: &Check, local: &[IpAddr]) -> Option<Checked> {
+    let CheckKind::Http { url } = &check.kind else { return None };
+    let without_name = url.clone().with_options(HttpOptions::default());
+    let ip: IpAddr = without_name.server_name().replace("localhost", "127.0.0.1").parse().ok()?;
+
+    let name = Some(url.server_name()).filter(|name| name.parse::<IpAddr>().is_err());
+    (url.is_https() && (ip.is_loopback() || local.contains(&ip)))
+        .then(|| (url.port(), name.map(str::to_owned)))
+}
+
+impl Survey {
+    /// Reports each certificate of a port once, however many names it has.
+    fn add_expiry(&mut self, handshakes: &[Handshake<'_>], checked: &[Checked]) {
+        let with_check: BTreeSet<_> = handshakes
+            .iter()
+            .filter(|handshake| checked.contains(&(handshake.port(), handshake.name.clone())))
+            .filter_map(|handshake| Some((handshake.port(), &handshake.certificate()?.der)))
+            .collect();
+
+        let mut reported = BTreeSet::new();
+        for handshake in handshakes {
+            let Some(Certificate { validity, der, .. }) = handshake.certificate() else { continue };
+            self.ports.insert(handshake.port());
+            if handshake.is_in_every_release && validity.time_to_expiry().is_zero() {
+                self.expired.push(handshake.label());
+            }
+
+            let identity = (handshake.port(), der);
+            let warnings = if with_check.contains(&identity) {
+                &mut self.expiring_with_check
+            } else {
+                &mut self.expiring
+            };
+            if reported.insert(identity) {
+                warnings.extend(expiry_warning(&handshake.label(), *validity));
+            }
         }
     }
-    found
+
+    /// Of several listeners with one port and name, the first counts.
+    fn add_results(&mut self, handshakes: &[Handshake<'_>]) {
+        for handshake in handshakes {
+            let Some(state) = handshake.state() else { continue };
+            let is_irrelevant =
+                state == CertificateState::Wrong && coverage::is_wrong_guess(handshake, handshakes);
+
+            if !is_irrelevant {
+                self.results.entry(handshake.label().into()).or_insert(state);
+            }
+        }
+    }
 }
 
-pub(super) fn server_name(listener: &Listener) -> Option<&str> {
-    listener.frontend.sites.first().map(|it| it.name.as_str())
-}
+impl Handshake<'_> {
+    fn port(&self) -> u16 {
+        self.listener.address.port()
+    }
 
-fn reports(check: &Check, listener: &Listener) -> bool {
-    let CheckKind::Http { url } = &check.kind else { return false };
-    url.is_https()
-        && url.port() == listener.address.port()
-        && server_name(listener).is_none_or(|it| it == url.server_name())
-}
+    fn label(&self) -> String {
+        name(self.name.as_deref(), self.port())
+    }
 
-async fn read(listener: &Listener, local: &[IpAddr]) -> Option<CertificateValidity> {
-    let address = listener.loopback_address().or_else(|| client_address(listener, local))?;
-    let options = HttpOptions {
-        sni: server_name(listener).map(str::to_owned),
-        proxy_protocol: listener.frontend.proxy_protocol.then_some(ProxyProtocol::V1),
-        ..HttpOptions::default()
-    };
+    fn target(&self, local: &[IpAddr]) -> Option<HttpTarget> {
+        let listener = self.listener;
+        let address = listener.loopback_address().or_else(|| client_address(listener, local))?;
+        let options = HttpOptions {
+            sni: self.name.clone(),
+            proxy_protocol: listener.frontend.proxy_protocol.then_some(ProxyProtocol::V1),
+            ..HttpOptions::default()
+        };
+        Some(format!("https://{address}/").parse::<HttpTarget>().ok()?.with_options(options))
+    }
 
-    let target = format!("https://{address}/").parse::<HttpTarget>().ok()?.with_options(options);
-    timeout(HANDSHAKE_TIMEOUT, presented_certificate(&target)).await.ok()?
+    fn certificate(&self) -> Option<&Certificate> {
+        match self.response.as_ref()? {
+            Presented::Certificate(certificate) => Some(certificate),
+            Presented::UnknownName => None,
+        }
+    }
+
+    fn state(&self) -> Option<CertificateState> {
+        let Presented::Certificate(certificate) = self.response.as_ref()? else {
+            return self.name.as_ref().map(|_| CertificateState::Wrong);
+        };
+
+        Some(if certificate.validity.time_to_expiry().is_zero() {
+            CertificateState::Expired
+        } else if self.name.is_some() && !certificate.matches_name {
+            CertificateState::Wrong
+        } else {
+            CertificateState::Valid
+        })
+    }
 }

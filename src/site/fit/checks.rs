@@ -194,12 +194,13 @@ impl Subject<'_> {
             ));
         }
 
-        let survey = block_on(certificates::survey(&self.listeners, &self.destinations, &[]))
+        let survey = block_on(certificates::survey_listeners(&self.listeners, &self.destinations))
             .unwrap_or_default();
         self.warnings.extend(survey.expiring.into_iter().chain(survey.unmonitored));
         self.monitored_tls_ports = survey.ports;
 
-        if self.listeners.iter().all(|it| !it.is_tcp() || !it.frontend.tls)
+        if self.monitored_tls_ports.is_empty()
+            && self.listeners.iter().all(|it| !it.is_tcp() || !it.frontend.tls)
             && self.balancer.is_some_and(|it| !it.files.certificates.is_empty())
         {
             self.warn("the configuration names certificates that no TCP listener presents, so their expiry is not monitored (docs/certificates.md)");

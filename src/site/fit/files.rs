@@ -6,20 +6,22 @@ use vipward_config::Config;
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, is_private};
 use vipward_host::consistency::Settings;
-use vipward_manifest::{Locator, Patterns, Recommendation, exclusion, literal_pattern, printable};
+use vipward_manifest::{
+    Locator, Patterns, Recommendation, exclusion, literal_pattern, printable, toml_string,
+};
 use vipward_sys::file::read_regular;
 
 use super::Subject;
 use super::node_lines::NodeLines;
-use crate::site::container;
 use crate::site::service_unit::{
-    ServiceUnit, read_access_command, sandbox_warning, unlisted_certificates_warning,
+    ServiceUnit, is_closed_mount, is_denied, needs_access, read_access_command,
+    unlisted_certificates_warning,
 };
+use crate::site::text::MAX_NAMED_FILES;
+use crate::site::{container, file_list};
 
 /// The capacity of `consistency.files`, of which `lvs.file` may need one.
 const MAX_PATTERNS: usize = 63;
-/// How many files get a warning about the sandbox.
-const MAX_HIDDEN_FILES: usize = 2;
 
 impl Subject<'_> {
     /// The files to compare in the cluster `config`, whose own `[consistency]` is ignored. The operator's `directory`
@@ -32,14 +34,16 @@ impl Subject<'_> {
     ) -> Recommendation {
         let mut files = self.select_files(directory);
         if files.compared.is_empty() {
-            return files;
+            return self.no_files();
         }
 
         if let Some(balancer) = self.balancer {
             files.ignore = node_specific_lines(balancer, config, me);
             self.warn_about_hidden_files(balancer, directory);
             let compared = Patterns::parse(&files.patterns()).unwrap_or_default();
-            self.warnings.extend(container::sync_advice(balancer, &compared));
+            self.warnings.extend(container::setup_warnings(balancer, &compared));
+            self.warnings
+                .extend(omitted_patterns_warning(balancer).filter(|_| directory.is_none()));
         }
 
         // A load balancer that is not running yet will create its pid file.
@@ -56,6 +60,14 @@ impl Subject<'_> {
         files
     }
 
+    /// The settings that compare no file.
+    pub(crate) fn no_files(&mut self) -> Recommendation {
+        if let Some(balancer) = self.balancer {
+            self.warnings.extend(container::setup_warnings(balancer, &Patterns::default()));
+        }
+        Recommendation::default()
+    }
+
     fn select_files(&self, directory: Option<&Path>) -> Recommendation {
         let container = self.balancer.and_then(|balancer| balancer.container.as_ref());
         let applied = self.balancer.and_then(Balancer::locator);
@@ -64,10 +76,11 @@ impl Subject<'_> {
             let mount = container.and_then(|container| container.mounts.containing(directory));
             let applied =
                 mount.map(|mount| Locator::Container { mount: mount.source.clone() }).or(applied);
-            return Recommendation {
-                applied,
-                ..Recommendation::for_directory(directory, self.proxy.usual_directories())
+            let files = match self.balancer {
+                Some(balancer) => balancer.files.recommendation_for(self.proxy, directory),
+                None => Recommendation::for_directory(directory, self.proxy.usual_directories()),
             };
+            return Recommendation { applied, ..files };
         }
 
         match self.balancer.and_then(|balancer| balancer.files.recommendation(balancer.proxy)) {
@@ -80,6 +93,7 @@ impl Subject<'_> {
     /// Excludes the files that the service cannot read, except those that the load balancer uses.
     fn handle_unreadable(&mut self, files: &mut Recommendation, mut settings: Settings) {
         settings.wanted.files = files.patterns();
+        settings.wanted.digest_only.clone_from(&files.digest_only);
         settings.wanted.applied.clone_from(&files.applied);
         let unreadable = ServiceUnit::read().unreadable_files(&settings).unwrap_or_else(|why| {
             self.warn(&format!("the service's access to the files was not tested: {why}"));
@@ -96,12 +110,20 @@ impl Subject<'_> {
                     || path.extension().is_some_and(|it| it == "conf" || it == "cfg" || it == "d")
             }
         };
-        let (used, others): (Vec<_>, Vec<_>) =
-            unreadable.into_iter().partition(|(path, _)| is_used(path));
+        let (used, others): (Vec<_>, Vec<_>) = unreadable
+            .into_iter()
+            .partition(|(path, _)| is_used(path) || is_closed_mount(&settings, path));
+
+        let (used, beyond_limits): (Vec<_>, Vec<_>) =
+            used.into_iter().partition(|(_, message)| is_denied(message));
+        for (path, message) in beyond_limits.iter().take(MAX_NAMED_FILES) {
+            self.warn(&format!("{message}; the service raises config-unreadable until you correct that, or add {} to `consistency.files`", toml_string(&exclusion(path))));
+        }
 
         if known.is_none() {
             let below = |path: &Path| if path.is_dir() { "/**" } else { "" };
-            files.digest_only.extend(used.iter().map(|(it, _)| literal_pattern(it) + below(it)));
+            let private = used.iter().filter(|(path, _)| !needs_access(&settings, path));
+            files.digest_only.extend(private.map(|(path, _)| literal_pattern(path) + below(path)));
         }
         self.warnings.extend(access_warning(&used));
 
@@ -118,17 +140,30 @@ impl Subject<'_> {
         Balancer { files, pid_file, .. }: &Balancer,
         directory: Option<&Path>,
     ) {
-        let used = files.inputs().chain(pid_file).map(PathBuf::as_path).chain(directory);
-        let mut warnings: Vec<_> =
-            used.filter_map(sandbox_warning).take(MAX_HIDDEN_FILES).collect();
+        let used = files
+            .inputs()
+            .chain(&files.templates)
+            .chain(pid_file)
+            .map(PathBuf::as_path)
+            .chain(directory);
+        let unit = ServiceUnit::read();
+        let mut warnings = unit.sandbox_warnings(used);
 
-        if !ServiceUnit::read().reads_all_files() {
+        if !unit.reads_all_files() {
             let private =
                 files.server_certificates.iter().filter(|path| path.is_dir() && is_private(path));
             warnings.extend(private.map(|path| unlisted_certificates_warning(path)));
         }
         warnings.iter().for_each(|warning| self.warn(warning));
     }
+}
+
+fn omitted_patterns_warning(balancer: &Balancer) -> Option<String> {
+    let patterns = file_list(balancer.files.omitted_patterns())?;
+    Some(printable(&format!(
+        "the configuration is in too many directories, so {patterns} will not be compared; cover them with a wider pattern \
+         in `consistency.files`"
+    )))
 }
 
 /// The `ignore` expressions for the lines that must differ between the nodes.
@@ -152,8 +187,8 @@ pub(crate) fn access_warning(unreadable: &[(PathBuf, String)]) -> Option<String>
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
 
     Some(format!(
-        "the service cannot read {}{more}, and raises config-unreadable until it can. Only a hash of the content is \
-         transmitted. To grant access without changing any permissions, run this on each load balancer: `{} && sudo \
+        "the service cannot read {}{more}, and raises config-unreadable until it can. Of the files in `digest_only`, only \
+         a hash is transmitted. To grant access without changing any permissions, run this on each load balancer: `{} && sudo \
          systemctl try-restart vipward`",
         printable(&first.to_string_lossy()),
         read_access_command()

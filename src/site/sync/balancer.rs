@@ -1,5 +1,6 @@
 //! Tests and reloads the local load balancer, with configured or discovered commands.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -50,18 +51,19 @@ enum Reload {
 }
 
 impl Balancer {
-    /// Returns `None` if no way to reload is known. Adds whatever cannot be verified to `warnings`.
+    /// Returns `None` if no way to load the `changed` files is known. Adds whatever cannot be verified to `warnings`.
     pub(super) fn find(
         local: &LocalFile,
         instance: Option<&Instance>,
+        changed: &[PathBuf],
         warnings: &mut Vec<String>,
     ) -> Option<Self> {
         let configured =
             |key: &str| Vec::<String>::deserialize(&local.shared["consistency"][key]).ok();
         let settings = &local.config.consistency;
         let locator = settings.applied.clone().or_else(|| instance?.locator());
-        let needs_restart = instance
-            .is_some_and(|instance| container::needs_restart(instance, &settings.patterns()));
+        let needs_restart =
+            instance.is_some_and(|instance| !container::can_reload(instance, changed));
 
         let reload = match (configured("pull_reload"), instance) {
             (Some(command), _) => Reload::Command(command),

@@ -1,7 +1,7 @@
 //! Divides the differences between two nodes into those that a sync can copy and those that it cannot.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use vipward_admin::api::SyncManifests;
@@ -28,6 +28,14 @@ pub(super) fn unloaded_here(manifests: &SyncManifests) -> impl Iterator<Item = &
     let is_loaded_there =
         |name: &&EntryName| manifests.theirs.entries.get(name).is_none_or(|entry| !entry.unapplied);
     manifests.own.unapplied().filter(is_loaded_there)
+}
+
+/// The files that the load balancer must load in order to match the peer's.
+pub(super) fn to_load(manifests: &SyncManifests) -> Vec<PathBuf> {
+    let differences = differences(manifests);
+    let names =
+        differences.iter().map(|difference| &difference.name).chain(unloaded_here(manifests));
+    names.filter_map(EntryName::path).map(PathBuf::from).collect()
 }
 
 /// Plans the changes to `scanned`, which is this process's own scan. Also returns a sentence for each differing

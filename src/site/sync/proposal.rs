@@ -245,7 +245,10 @@ impl<'a> Source<'a> {
             return Ok((no_files(context)?, None));
         }
 
-        let Some(balancer) = Balancer::find(local, instance.as_ref(), &mut report.warnings) else {
+        let changed = files::to_load(&self.manifests);
+        let Some(balancer) =
+            Balancer::find(local, instance.as_ref(), &changed, &mut report.warnings)
+        else {
             let alternative = if instance.is_none() { "start the load balancer or " } else { "" };
             report.not_copied.push(format!(
                 "the compared files, because the command that loads them is unknown: {alternative}set \

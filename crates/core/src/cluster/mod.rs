@@ -5,6 +5,7 @@ pub(crate) mod arbiter;
 pub(crate) mod arbiter_binding;
 pub(crate) mod assignments;
 pub(crate) mod bounds;
+pub(crate) mod certificates;
 pub(crate) mod change_history;
 pub(crate) mod commands;
 pub(crate) mod config_class;

@@ -9,6 +9,7 @@ use vipward_faults::fault;
 
 use crate::cluster::shared::Shared;
 use crate::election::group::Group;
+use crate::protocol::certificate::CertificateState;
 use crate::protocol::types::NodeId;
 
 /// A problem that a standby has, and that the master is known not to have.
@@ -16,8 +17,8 @@ use crate::protocol::types::NodeId;
 pub(crate) enum Defect {
     /// The comparative check with this name is not passing.
     Check(Arc<str>),
-    /// The certificate with this name has expired.
-    Certificate(Arc<str>),
+    /// The certificate with this name has expired, or is wrong.
+    Certificate(Arc<str>, CertificateState),
 }
 
 /// A phrase that follows the standby's name.
@@ -25,7 +26,10 @@ impl fmt::Display for Defect {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Check(name) => write!(formatter, "is not passing check {name}"),
-            Self::Certificate(name) => write!(formatter, "has an expired certificate ({name})"),
+            Self::Certificate(name, CertificateState::Wrong) => {
+                write!(formatter, "has a wrong certificate ({name})")
+            }
+            Self::Certificate(name, _) => write!(formatter, "has an expired certificate ({name})"),
         }
     }
 }
@@ -39,7 +43,8 @@ impl Group {
     ) -> Option<Defect> {
         let check = self.check_failing_only_on(shared, standby, master).map(Defect::Check);
         check.or_else(|| {
-            shared.certificate_expired_only_on(standby, master).map(Defect::Certificate)
+            let (name, state) = shared.certificate_worse_on(standby, master)?;
+            Some(Defect::Certificate(name, state))
         })
     }
 
@@ -70,21 +75,6 @@ impl Group {
 }
 
 impl Shared {
-    #[fault(PlannedMoveIgnoresExpiry = None)]
-    pub(crate) fn certificate_expired_only_on(
-        &self,
-        node: NodeId,
-        other: NodeId,
-    ) -> Option<Arc<str>> {
-        let expired = |node| match node == self.config.me {
-            true => self.expired_certificates.as_deref(),
-            false => self.live_beat(node)?.expired_certificates.as_deref(),
-        };
-
-        let on_other = expired(other)?;
-        expired(node)?.iter().find(|name| !on_other.contains(name)).cloned()
-    }
-
     /// Whether two load balancers have the same files and have loaded the same version, so that both show a maintenance
     /// page or neither does. Being in sync is not enough, because it allows one node to have reloaded first.
     #[fault(MaintenancePageCounts = true)]

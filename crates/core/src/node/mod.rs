@@ -46,9 +46,6 @@ use crate::protocol::types::{BootId, CheckId, Timestamp};
 /// the `TimeoutStopSec=30s` of the systemd unit.
 pub const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
-/// How many expired certificates a heartbeat names.
-const MAX_EXPIRED_CERTIFICATES: usize = 64;
-
 /// The state machine of one node. The crate documentation describes how to drive it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Node {
@@ -154,10 +151,8 @@ impl Node {
                 let passed = matches!(outcome, RunOutcome::Passed | RunOutcome::Inconclusive);
                 self.on_check(now, check, passed, out);
             }
-            Input::ExpiredCertificates(names) => {
-                let names = names.iter().take(MAX_EXPIRED_CERTIFICATES).map(|name| brief(name));
-                self.shared.expired_certificates = Some(names.collect());
-            }
+            Input::ExpiredCertificates(names) => self.shared.certificates.set_expired(&names),
+            Input::Handshakes(results) => self.shared.certificates.set_handshakes(&results),
             Input::CheckSuspicion { check, suspicion } => {
                 if let Some(check) = self.shared.checks.get_mut(check.index()) {
                     check.record_suspicion(now, suspicion);

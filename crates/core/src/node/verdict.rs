@@ -157,7 +157,7 @@ impl Node {
                 && (node == next || group.obstacle(shared, node, Some(master)).is_none())
         };
         let has_sound_standby = group.standbys(shared, Some(master)).any(is_sound);
-        let expired_certificate = shared.certificate_expired_only_on(master, next);
+        let bad_certificate = shared.certificate_worse_on(master, next);
 
         let risks = [
             self.is_stalled(group, master).then_some(Risk::StalledWorkers),
@@ -165,7 +165,7 @@ impl Node {
             (group.damping.until() > shared.now).then_some(Risk::Damped),
             (!has_sound_standby).then_some(Risk::WeakerStandby { next }),
             self.has_alarm(master, AlarmName::LvsTooFew).then_some(Risk::TooFewServers),
-            expired_certificate.map(|_| Risk::ExpiredCertificate { next }),
+            bad_certificate.map(|_| Risk::BadCertificate { next }),
             group.healthier_standby(shared, master).map(|to| Risk::FailoverDue { to }),
         ];
         risks.into_iter().flatten().min_by_key(|risk| Reverse(risk.clearance()))
@@ -468,7 +468,7 @@ fn explains_failed_requests(finding: &Finding) -> bool {
     matches!(
         finding,
         Finding::AtRisk {
-            risk: Risk::StalledWorkers | Risk::TooFewServers | Risk::ExpiredCertificate { .. },
+            risk: Risk::StalledWorkers | Risk::TooFewServers | Risk::BadCertificate { .. },
             ..
         }
     )

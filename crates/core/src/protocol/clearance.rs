@@ -36,7 +36,7 @@ impl Risk {
         match self {
             // Waiting cannot end these risks, and the change that is being rolled out may be their remedy.
             Self::SingleBalancer
-            | Self::ExpiredCertificate { .. }
+            | Self::BadCertificate { .. }
             | Self::FailoverDue { .. }
             | Self::TooFewServers => Clearance::Granted,
             Self::WeakerStandby { .. } => Clearance::AwaitsChecks,

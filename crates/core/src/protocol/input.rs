@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterBinding, ArbiterOutcome};
 use crate::protocol::assignment::Assignment;
+use crate::protocol::certificate::Handshakes;
 use crate::protocol::command::Switchover;
 use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
@@ -127,6 +128,8 @@ pub enum Input {
     },
     /// The load balancer's expired certificates, under names that are the same on every node.
     ExpiredCertificates(Vec<Arc<str>>),
+    /// The results of the latest handshakes with the load balancer.
+    Handshakes(Handshakes),
     /// A check suspects that the load balancer hangs, or no longer does. A suspicion affects no election, and must be
     /// repeated every [`crate::bridge::RENEW_INTERVAL`].
     CheckSuspicion {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::protocol::alarm::Severity;
 use crate::protocol::arbiter::ArbiterReport;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
+use crate::protocol::certificate::Handshakes;
 use crate::protocol::check_failure::CheckFailure;
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::comparison::ComparisonReport;
@@ -95,6 +96,8 @@ pub struct Heartbeat {
     pub lease_limit: Option<Duration>,
     /// The expired certificates of the sender's load balancer; `None` if unknown.
     pub expired_certificates: Option<Arc<[Arc<str>]>>,
+    /// The sender's bad results, and those that are better than a peer's.
+    pub handshakes: Handshakes,
     /// The digest of the vipward settings that all nodes share, including witnesses.
     pub shared: Digest,
     /// The newest reference configuration that the sender knows.

@@ -203,7 +203,7 @@ pub enum Risk {
     Restarts,
     /// Flap damping would delay a failover.
     Damped,
-    /// Every standby that can take over fails a check that the master passes, or has an expired certificate.
+    /// Every standby that can take over fails a check that the master passes, or has a bad certificate.
     WeakerStandby {
         /// The standby that would take over.
         next: NodeId,
@@ -220,8 +220,8 @@ pub enum Risk {
         /// The master.
         master: NodeId,
     },
-    /// A certificate has expired on the master, but not on the standby.
-    ExpiredCertificate {
+    /// A certificate is expired or wrong on the master, but not on the standby.
+    BadCertificate {
         /// The standby that would take over.
         next: NodeId,
     },

@@ -59,7 +59,7 @@ fn provoke(risk: Risk) -> Net {
             net.run(H);
             fail_preflight(&mut net, B);
         }
-        Risk::ExpiredCertificate { .. } => {
+        Risk::BadCertificate { .. } => {
             net.input(A, Input::ExpiredCertificates(vec!["shop:443".into()]));
             net.input(B, Input::ExpiredCertificates(Vec::new()));
         }
@@ -97,7 +97,7 @@ fn status_warns_against_a_stop_for_exactly_the_risks_that_block_wait() {
         (Risk::StalledWorkers, true),
         (Risk::SingleBalancer, false),
         (Risk::FailoverDue { to: B }, false),
-        (Risk::ExpiredCertificate { next: B }, false),
+        (Risk::BadCertificate { next: B }, false),
         (Risk::TooFewServers, false),
     ] {
         let mut net = provoke(risk);

@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use vipward_core::CertificateState::{self, Expired, Valid, Wrong};
 use vipward_core::RunOutcome::{Failed, Inconclusive, Passed, Queued, Unavailable};
 use vipward_core::*;
 
@@ -348,11 +349,51 @@ fn with_expired(on_master: &[&str], on_standby: &[&str]) -> Site {
     site
 }
 
-fn defective_standbys() -> [Site; 3] {
+/// Both nodes also have more valid names than a heartbeat could list.
+fn with_handshakes(
+    on_master: Option<CertificateState>,
+    on_standby: Option<CertificateState>,
+) -> Site {
+    let mut site = Site::new();
+    for (node, state) in [(A, on_master), (B, on_standby)] {
+        let others = (0..300).map(|number| (number.to_string().into(), Valid));
+        let results = others.chain(state.map(|state| ("shop".into(), state)));
+        site.net.input(node, Input::Handshakes(results.collect()));
+    }
+    site.steady(2, [Passed, Passed]);
+    site
+}
+
+#[test]
+fn a_handshake_counts_only_against_a_better_result_for_the_same_name() {
+    for (on_master, on_standby, cause) in [
+        (Some(Valid), Some(Wrong), Some("lb-b has a wrong certificate (shop)")),
+        (Some(Wrong), Some(Valid), Some("lb-a has a wrong certificate (shop)")),
+        (Some(Wrong), Some(Expired), Some("lb-b has an expired certificate (shop)")),
+        (Some(Wrong), Some(Wrong), None),
+        (Some(Valid), None, None),
+        (None, Some(Wrong), None),
+        (None, Some(Expired), None),
+    ] {
+        let site = with_handshakes(on_master, on_standby);
+        for node in [A, B, W] {
+            let verdict = verdict(&site.net, node);
+            assert_eq!(verdict.why.first().map(|why| &**why), cause);
+            assert_eq!(verdict.finding.level() == Level::AtRisk, cause.is_some());
+        }
+    }
+}
+
+fn defective_standbys() -> [Site; 4] {
     let (mut failing, mut unresponsive) = (Site::new(), Site::new());
     unresponsive.steady(10, [Passed, Queued]);
     failing.steady(10, [Passed, Failed]);
-    [failing, unresponsive, with_expired(&["old.crt"], &["old.crt", "www.crt"])]
+    [
+        failing,
+        unresponsive,
+        with_expired(&["old.crt"], &["old.crt", "www.crt"]),
+        with_handshakes(Some(Valid), Some(Wrong)),
+    ]
 }
 
 #[test]

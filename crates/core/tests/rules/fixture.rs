@@ -423,6 +423,7 @@ impl Rig {
             lacks_arbiter: false,
             lease_limit: None,
             expired_certificates: None,
+            handshakes: [].into(),
             shared: beat.shared,
             reference: self.reference,
             admissions: beat.admissions,

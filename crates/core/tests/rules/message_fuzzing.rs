@@ -169,6 +169,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 lease: rng.reference().map(|_| rng.d()),
                 lacks_arbiter: false,
                 lease_limit: rng.reference().map(|_| rng.d()),
+                handshakes: [("site".into(), vipward_core::CertificateState::Wrong)].into(),
                 expired_certificates: rng.b().then(|| ["site.crt".into()].into()),
                 shared: rng.digest(),
                 reference: rng.reference(),

@@ -118,11 +118,11 @@ impl Parser {
                 _ => {}
             }
             self.paths.line(file, &words, reader);
-            self.sections.line(&words);
+            self.sections.line(&words, &self.paths.certificates);
         }
     }
 
     pub(crate) fn finish(self, reader: &mut Reader) {
-        reader.declared = self.sections.listeners(&self.paths.names);
+        reader.declared = self.sections.listeners(&self.paths.names, &self.paths.mapped_hosts);
     }
 }

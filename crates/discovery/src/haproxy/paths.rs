@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::Site;
 use crate::files::resolve;
 use crate::reader::Reader;
+use crate::{Site, TlsServer};
 
 /// The keywords that are followed by the path of a parsed file.
 const FILE_KEYWORDS: [&str; 9] = [
@@ -34,6 +34,10 @@ pub(super) struct Paths {
     state_base: String,
     /// The server names that host maps and the names of certificate files suggest.
     pub(super) names: Vec<Site>,
+    /// All keys of the host maps.
+    pub(super) mapped_hosts: Vec<String>,
+    /// The certificates of the current line.
+    pub(super) certificates: Vec<TlsServer>,
 }
 
 /// The setting `default-path`.
@@ -52,10 +56,13 @@ impl Paths {
             ca_base: String::new(),
             state_base: String::new(),
             names: Vec::new(),
+            mapped_hosts: Vec::new(),
+            certificates: Vec::new(),
         }
     }
 
     pub(super) fn line(&mut self, file: &Path, words: &[&str], reader: &mut Reader) {
+        self.certificates.clear();
         let base = match &self.default_path {
             DefaultPath::Fixed(directory) => directory.clone(),
             DefaultPath::BesideFile(relative) => file.with_file_name(relative),
@@ -98,7 +105,7 @@ impl Paths {
 
         for (&keyword, &value) in words.iter().zip(words.iter().skip(1)) {
             match keyword {
-                "crt" => self.certificate(base, value, reader),
+                "crt" => self.certificate(base, value, &[], reader),
                 "ssl-dh-param-file" | "tls-ticket-keys" => {
                     reader.files.certificates.insert(resolve(base, value));
                 }
@@ -117,10 +124,11 @@ impl Paths {
                     let Some(entry) = fields.first() else { continue };
 
                     if keyword == "crt-list" {
-                        self.certificate(base, entry, reader);
+                        self.certificate(base, entry, &sni_filters(line), reader);
                         self.trust(base, &fields, true, reader);
                     } else {
                         self.suggest(entry, None);
+                        self.mapped_hosts.push((*entry).to_owned());
                     }
                 }
             }
@@ -152,7 +160,7 @@ impl Paths {
         }
     }
 
-    fn certificate(&mut self, base: &Path, path: &str, reader: &mut Reader) {
+    fn certificate(&mut self, base: &Path, path: &str, filters: &[&str], reader: &mut Reader) {
         // A reference to a `crt-store`, or an unresolved variable, is no path.
         let is_literal = !path.contains(['@', '$']);
         let path = resolve(&base.join(&self.certificate_base), path);
@@ -165,6 +173,14 @@ impl Paths {
             && entries.as_ref().is_err_and(|error| error.kind() != ErrorKind::NotADirectory)
         {
             reader.files.unlisted_certificates.insert(path.clone());
+        }
+
+        match &entries {
+            Ok(files) => files
+                .iter()
+                .filter(|file| is_loaded_from_directory(file) && !reader.view.is_dir(file))
+                .for_each(|file| self.present(file, filters)),
+            Err(_) => self.present(&path, filters),
         }
 
         let entries = entries.into_iter().flatten();
@@ -186,12 +202,39 @@ impl Paths {
         reader.files.certificates.extend([path.with_added_extension("key"), path]);
     }
 
+    fn present(&mut self, file: &Path, filters: &[&str]) {
+        let mut server = match filters {
+            [] => TlsServer::named_after(file),
+            _ => TlsServer::new(file.to_str(), filters),
+        };
+        server.is_default = self.certificates.is_empty();
+
+        if !self.certificates.last().is_some_and(|previous| previous.is_paired_with(&server)) {
+            self.certificates.push(server);
+        }
+    }
+
     fn suggest(&mut self, name: &str, certificate: Option<&str>) {
         let limit = if certificate.is_some() { MAX_NAMES } else { MAX_MAPPED_NAMES };
         if name.contains('.') && self.names.len() < limit {
             self.names.extend(Site::new(name, certificate));
         }
     }
+}
+
+/// The positive filters of a line `FILE [OPTIONS] FILTER...` in a `crt-list`.
+fn sni_filters(line: &str) -> Vec<&str> {
+    let rest = line.split_once(']').or_else(|| line.trim_start().split_once([' ', '\t']));
+    let (_, filters) = rest.unwrap_or_default();
+    filters.split_whitespace().filter(|filter| !filter.starts_with('!')).collect()
+}
+
+fn is_loaded_from_directory(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let is_companion = name
+        .rsplit_once('.')
+        .is_some_and(|(_, extension)| CERTIFICATE_COMPANIONS.contains(&extension));
+    !name.starts_with('.') && !is_companion
 }
 
 /// Records a parsed file. If there is no such file, the word has a different meaning, or is in an inactive branch.

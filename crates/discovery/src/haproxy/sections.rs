@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::listener::Declared;
-use crate::{Frontend, HEALTH_LISTENER, Protocol, Purpose, Site};
+use crate::{Frontend, HEALTH_LISTENER, Protocol, Purpose, Site, TlsServer};
 
 /// The sections that inherit from `defaults`.
 const PROXIES: [&str; 3] = ["frontend", "listen", "backend"];
@@ -41,6 +41,8 @@ struct Section {
     /// The listeners, with only the settings of their own lines.
     binds: Vec<Declared>,
     sites: Vec<Site>,
+    /// All patterns of the conditions on the host name.
+    hosts: Vec<String>,
     is_http: bool,
     maxconn: Option<u64>,
     expects_proxy_protocol: bool,
@@ -54,7 +56,8 @@ struct Section {
 }
 
 impl Sections {
-    pub(super) fn line(&mut self, words: &[&str]) {
+    /// `certificates` are those that the line loads.
+    pub(super) fn line(&mut self, words: &[&str], certificates: &[TlsServer]) {
         let [keyword, arguments @ ..] = words else { return };
         if PROXIES.contains(keyword) || OTHER_SECTIONS.contains(keyword) {
             return self.start(keyword, arguments);
@@ -66,12 +69,12 @@ impl Sections {
         }
         self.has_cache |= matches!(words, ["http-request", "cache-use", ..]);
         if let Some(section) = self.all.last_mut() {
-            section.line(words);
+            section.line(words, certificates);
         }
     }
 
-    /// The declared listeners. `names` are further server names that any of them may serve.
-    pub(super) fn listeners(&self, names: &[Site]) -> Vec<Declared> {
+    /// The declared listeners. `names` and `mapped_hosts` are further server names that any of them may serve.
+    pub(super) fn listeners(&self, names: &[Site], mapped_hosts: &[String]) -> Vec<Declared> {
         let global_limit =
             self.all.iter().filter(|it| it.kind == "global").find_map(|it| it.maxconn);
         let is_own_limit =
@@ -88,6 +91,10 @@ impl Sections {
                 frontend.proxy_protocol |= section.expects_proxy_protocol;
 
                 frontend.sites = [&section.sites, names].concat();
+                if frontend.tls {
+                    let hosts = [&section.hosts[..], mapped_hosts];
+                    frontend.tls_servers.extend(hosts.map(|hosts| TlsServer::new(None, hosts)));
+                }
                 frontend.has_backend = section.has_backend();
                 frontend.has_cache = self.has_cache;
 
@@ -125,13 +132,13 @@ impl Sections {
 }
 
 impl Section {
-    fn line(&mut self, words: &[&str]) {
+    fn line(&mut self, words: &[&str], certificates: &[TlsServer]) {
         match words {
             ["bind", addresses, options @ ..] | ["stats", "socket", addresses, options @ ..] => {
-                self.bind(addresses, options)
+                self.bind(addresses, options, certificates)
             }
-            ["dgram-bind", address, ..] => self.bind(&format!("udp@{address}"), &[]),
-            ["peer", _, address, ..] => self.bind(address, &[]),
+            ["dgram-bind", address, ..] => self.bind(&format!("udp@{address}"), &[], &[]),
+            ["peer", _, address, ..] => self.bind(address, &[], certificates),
             ["mode", mode] => self.is_http = *mode == "http",
             ["maxconn", limit] => self.maxconn = limit.parse().ok(),
             ["tcp-request", "connection", "expect-proxy", "layer4"] => {
@@ -167,11 +174,12 @@ impl Section {
         for pattern in patterns.filter(|it| it.contains('.')) {
             let ending = if is_prefix && pattern.ends_with('.') { "invalid" } else { "" };
             self.sites.extend(Site::new(&format!("{pattern}{ending}"), None));
+            self.hosts.push((*pattern).to_owned());
         }
         self.sites.truncate(MAX_NAMES);
     }
 
-    fn bind(&mut self, addresses: &str, options: &[&str]) {
+    fn bind(&mut self, addresses: &str, options: &[&str], certificates: &[TlsServer]) {
         let limit = options.iter().skip_while(|it| **it != "maxconn").nth(1);
 
         for address in addresses.split(',').filter(|_| self.kind != "defaults") {
@@ -184,6 +192,7 @@ impl Section {
             let frontend = Frontend {
                 protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
                 tls: options.contains(&"ssl"),
+                tls_servers: certificates.to_vec(),
                 proxy_protocol: options.contains(&"accept-proxy"),
                 ipv6_only: options.contains(&"v6only"),
                 connection_limit: limit.and_then(|it| it.parse().ok()),

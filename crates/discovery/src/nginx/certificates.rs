@@ -2,14 +2,16 @@
 
 use std::path::PathBuf;
 
-use crate::Files;
+use crate::{Files, TlsServer};
 
 /// The endings of the directives that load the node's own certificates, for clients or for backends.
 const OWN_ENDINGS: [&str; 3] = ["ssl_certificate", "ssl_certificate_key", "ssl_stapling_file"];
 
-/// The directives of one block that decide what its `ssl_trusted_certificate` is for.
+/// The directives of one block that decide which certificate it presents, and what its `ssl_trusted_certificate` is for.
 #[derive(Default)]
 pub(super) struct Certificates {
+    presented: Option<String>,
+    rejects_handshakes: Option<bool>,
     trusted: Option<PathBuf>,
     verifies_clients: Option<bool>,
     staples: Option<bool>,
@@ -18,10 +20,20 @@ pub(super) struct Certificates {
 impl Certificates {
     pub(super) fn setting(&mut self, name: &str, value: &str) {
         match name {
+            "ssl_certificate" => self.presented = Some(value.to_owned()),
+            "ssl_reject_handshake" => self.rejects_handshakes = Some(value != "off"),
             "ssl_verify_client" => self.verifies_clients = Some(value != "off"),
             "ssl_stapling" => self.staples = Some(value != "off"),
             _ => {}
         }
+    }
+
+    /// The certificate of a server with these `names`.
+    pub(super) fn tls_server(&self, inherited: &Self, names: &[String]) -> TlsServer {
+        if self.rejects_handshakes.or(inherited.rejects_handshakes).unwrap_or_default() {
+            return TlsServer::default();
+        }
+        TlsServer::new(self.presented.as_deref().or(inherited.presented.as_deref()), names)
     }
 
     /// Records the purpose of the file that the directive `name` loads.

@@ -9,11 +9,14 @@ use super::syntax::{Statement, Statements};
 use crate::files::resolve;
 use crate::listener::Declared;
 use crate::reader::Reader;
-use crate::{Frontend, HEALTH_LISTENER, Protocol, Purpose, Site};
+use crate::view::View;
+use crate::{Frontend, HEALTH_LISTENER, Protocol, Purpose, Site, TlsServer};
 
 const MAX_INCLUDE_DEPTH: usize = 16;
 /// Where the main file of the usual images includes the sites.
 const IMAGE_SITES: &str = "/etc/nginx/conf.d";
+/// The templates that the official image renders when a container starts.
+const IMAGE_TEMPLATES: &str = "/etc/nginx/templates";
 const MAX_NAMES_PER_SERVER: usize = 2;
 /// The blocks whose lines are data, and may look like any directive.
 const TABLES: [&str; 5] = ["map", "geo", "types", "split_clients", "charset_map"];
@@ -30,17 +33,9 @@ const CERTIFICATE_ENDINGS: [&str; 7] = [
 
 /// Reads the directives of the command line, and then the file `main`.
 pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut Reader) {
-    let mut parser = Parser {
-        prefix,
-        directory: main.parent().unwrap_or(prefix),
-        reader,
-        open_files: Vec::new(),
-        blocks: Vec::new(),
-        server: Server::default(),
-        certificates: Certificates::default(),
-        limits_requests: false,
-        http: Block::default(),
-    };
+    read_templates(prefix, main, reader);
+
+    let mut parser = Parser::new(prefix, main, reader);
     parser.text(command_line);
     parser.file(main);
 
@@ -58,6 +53,18 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
             routes.inherited = Arc::clone(&http);
         }
     }
+}
+
+/// Records the mounted templates, and their listeners. These are kept apart, because the variables are unknown.
+fn read_templates(prefix: &Path, main: &Path, reader: &mut Reader) {
+    let Some(mounts) = &reader.view.0 else { return };
+    let templates = mounts.shared.iter().filter(|mount| mount.target.starts_with(IMAGE_TEMPLATES));
+    reader.files.templates = templates.map(|mount| mount.target.clone()).collect();
+
+    let mut unrendered = Reader::new(View(Some(mounts.clone())));
+    let include = format!("http {{ include {IMAGE_TEMPLATES}/*.conf.template; }}");
+    Parser::new(prefix, main, &mut unrendered).text(&include);
+    reader.declared_in_templates = unrendered.declared;
 }
 
 /// The path of a log, unless its destination is not a file.
@@ -117,7 +124,21 @@ struct Server {
     routes: RouteReader,
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
+    fn new(prefix: &'a Path, main: &'a Path, reader: &'a mut Reader) -> Self {
+        Self {
+            prefix,
+            directory: main.parent().unwrap_or(prefix),
+            reader,
+            open_files: Vec::new(),
+            blocks: Vec::new(),
+            server: Server::default(),
+            certificates: Certificates::default(),
+            limits_requests: false,
+            http: Block::default(),
+        }
+    }
+
     fn file(&mut self, path: &Path) {
         if self.open_files.len() > MAX_INCLUDE_DEPTH || self.open_files.iter().any(|it| it == path)
         {
@@ -265,10 +286,13 @@ impl Parser<'_> {
         }
 
         let routes = is_http.then(|| std::mem::take(&mut server.routes).finish());
+        let tls = server.certificates.tls_server(&self.certificates, &server.names);
         for arguments in &server.listens {
             match arguments.first().and_then(|it| it.strip_prefix("unix:")) {
                 Some(path) => self.reader.files.add_written(&resolve(self.prefix, path)),
-                None => self.reader.declared.extend(server.listener(arguments, routes.as_ref())),
+                None => {
+                    self.reader.declared.extend(server.listener(arguments, routes.as_ref(), &tls))
+                }
             }
         }
     }
@@ -276,7 +300,12 @@ impl Parser<'_> {
 
 impl Server {
     /// Only an HTTP server has `routes`.
-    fn listener(&self, arguments: &[String], routes: Option<&Routes>) -> Option<Declared> {
+    fn listener(
+        &self,
+        arguments: &[String],
+        routes: Option<&Routes>,
+        tls: &TlsServer,
+    ) -> Option<Declared> {
         let (address, flags) = arguments.split_first()?;
         let (host, ports) = match address.rsplit_once(':') {
             Some(parts) if !address.ends_with(']') => parts,
@@ -295,6 +324,7 @@ impl Server {
             Protocol::Tcp
         };
 
+        let is_default = has("default_server") || has("default");
         let is_status =
             self.has_status_page && !self.has_content && !["80", "443"].contains(&ports);
         let sites =
@@ -309,13 +339,13 @@ impl Server {
                 .take(MAX_NAMES_PER_SERVER)
                 .map(|site| Site { routes: routes.cloned(), ..site })
                 .collect(),
+            tls_servers: vec![TlsServer { is_default, ..tls.clone() }],
             default_routes: routes.cloned(),
             has_backend: routes.is_none() && self.has_content,
             is_health_listener: self.names.iter().any(|it| it == HEALTH_LISTENER),
             ..Frontend::default()
         };
 
-        let is_default = has("default_server") || has("default");
         Some(Declared { is_default, ..Declared::new(host, ports, frontend)? })
     }
 }

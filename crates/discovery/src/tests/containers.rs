@@ -2,7 +2,9 @@
 
 use std::os::unix::fs::symlink;
 
-use vipward_manifest::{ExternalInputs, Locator, RawScanSettings, Scanner, Settings, Variables};
+use vipward_manifest::{
+    ExternalInputs, Locator, Patterns, RawScanSettings, Scanner, Settings, Variables,
+};
 use vipward_sys::mounts::Mounts;
 
 use super::Tree;
@@ -56,4 +58,43 @@ fn neither_discovery_nor_a_scan_follows_a_link_out_of_the_mounts() {
     assert_eq!(scan().digest(), before.digest());
     std::fs::remove_file(tree.path("edge/enabled/shop")).unwrap();
     assert_ne!(scan().digest(), before.digest());
+}
+
+#[test]
+fn only_the_permissions_within_a_mount_make_a_file_private() {
+    let names = ["secret.conf", "unused", "closed/site.conf", ".env", "compose.yaml"]
+        .map(|name| format!("home/edge/{name}"));
+    let mut files = vec![
+        ("home/edge/nginx.conf", "include secret.conf; include closed/*;"),
+        ("home/templates/a.conf.template", ""),
+    ];
+    files.extend(names.iter().map(|name| (name.as_str(), "")));
+
+    let tree = Tree::new(&files);
+    for name in ["home", "home/edge/secret.conf", "home/edge/unused", "home/edge/closed"] {
+        tree.set_mode(name, 0o700);
+    }
+
+    let home = tree.path("home").display().to_string();
+    let table = format!(
+        "3 2 0:9 / / rw - overlay a rw\n4 3 8:1 {home}/edge /etc/nginx ro - ext4 a rw\n\
+         5 4 8:1 {home}/templates /etc/nginx/templates ro - ext4 a rw"
+    );
+    let mut reader = Reader::new(View(Some(Mounts::parse(&table, "1 0 8:1 / / rw - ext4 a rw"))));
+    crate::nginx::directives::read("/".as_ref(), "/etc/nginx/nginx.conf".as_ref(), "", &mut reader);
+    let files = reader.view.translate(reader.files);
+
+    let discovered = files.recommendation(Proxy::Nginx).unwrap();
+    assert!(discovered.compared.contains(&format!("{home}/templates/**/*template")));
+
+    for chosen in [discovered, files.recommendation_for(Proxy::Nginx, &tree.path("home/edge"))] {
+        assert_eq!(
+            chosen.digest_only,
+            ["closed/**", "secret.conf", "unused"].map(|name| format!("{home}/edge/{name}"))
+        );
+
+        let compared = Patterns::parse(&chosen.patterns()).unwrap();
+        assert!(compared.excludes(&tree.path("home/edge/.env")));
+        assert!(compared.excludes(&tree.path("home/edge/compose.yaml")));
+    }
 }

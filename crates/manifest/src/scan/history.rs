@@ -98,7 +98,7 @@ impl Scanner {
             }
 
             let is_same_load =
-                is_same_load || is_same_process && self.start_if_detached(&path).is_some();
+                is_same_load || is_same_process && self.start_if_required(&path).is_some();
             let inode = inode_of(walk, &path);
             let loaded = if is_same_load { file.loaded } else { Some(file.content) };
             let was_applied = loaded == Some(file.content);

@@ -24,7 +24,9 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 pub use pool::{Gate, Pool};
 pub use target::{HttpOptions, HttpTarget, HttpTargetError, ProxyProtocol, Trust};
-pub use tls::{CertificateValidity, certificate_problem, presented_certificate};
+pub use tls::{
+    Certificate, CertificateValidity, Presented, certificate_problem, presented_certificate,
+};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;

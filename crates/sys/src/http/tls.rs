@@ -12,7 +12,8 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore,
+    SignatureScheme,
 };
 use tokio::task::spawn_blocking;
 use tokio_rustls::TlsConnector;
@@ -70,17 +71,49 @@ impl CertificateValidity {
     }
 }
 
+/// A certificate that a server has presented.
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    /// The validity period.
+    pub validity: CertificateValidity,
+    /// Whether it is issued for the requested name.
+    pub matches_name: bool,
+    /// The encoded certificate, which identifies it.
+    pub der: Vec<u8>,
+}
+
+impl Certificate {
+    fn new(der: &CertificateDer<'_>, name: &ServerName<'_>) -> Option<Self> {
+        Some(Self {
+            validity: CertificateValidity::of(der)?,
+            matches_name: verify_server_name(&ParsedCertificate::try_from(der).ok()?, name).is_ok(),
+            der: der.to_vec(),
+        })
+    }
+}
+
+/// A server's response to the start of a handshake.
+#[derive(Clone, Debug)]
+pub enum Presented {
+    /// The server has sent this certificate.
+    Certificate(Certificate),
+    /// The server has reported that it has no certificate for the name.
+    UnknownName,
+}
+
+type LatestCertificate = Arc<Mutex<Option<Certificate>>>;
+
 /// The TLS state that a client keeps between requests.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TlsState {
     /// Loaded on first use. Locked while loading, so that a hung disk occupies only one thread.
     settings: Arc<tokio::sync::Mutex<Option<Arc<ClientConfig>>>>,
-    certificate: Arc<Mutex<Option<CertificateValidity>>>,
+    certificate: LatestCertificate,
 }
 
 impl TlsState {
     pub(super) fn certificate(&self) -> Option<CertificateValidity> {
-        *self.certificate.lock().unwrap_or_else(PoisonError::into_inner)
+        Some(self.certificate.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.validity)
     }
 
     /// The cached settings. They are stored even if the request that needed them has been cancelled.
@@ -126,10 +159,10 @@ impl TlsState {
     }
 }
 
-/// Settings that record the validity of the server's certificate in `certificate`.
+/// Settings that record the server's certificate in `certificate`.
 fn client_settings(
     roots: Option<RootCertStore>,
-    certificate: Arc<Mutex<Option<CertificateValidity>>>,
+    certificate: LatestCertificate,
 ) -> Result<ClientConfig, String> {
     let provider = Arc::new(ring::default_provider());
     let algorithms = provider.signature_verification_algorithms;
@@ -145,16 +178,21 @@ fn client_settings(
     Ok(settings)
 }
 
-/// The validity of the certificate that `target` presents. The handshake is then aborted, so the server needs no client
+/// The certificate that `target` presents. The handshake is then aborted, so the server needs no client
 /// certificate, may use any protocol, and contacts no backend. The caller applies the timeout.
-pub async fn presented_certificate(target: &HttpTarget) -> Option<CertificateValidity> {
-    let state = TlsState::default();
-    let trusts_nothing =
-        client_settings(Some(RootCertStore::empty()), Arc::clone(&state.certificate)).ok()?;
+pub async fn presented_certificate(target: &HttpTarget) -> Option<Presented> {
+    let latest = LatestCertificate::default();
+    let trusts_nothing = client_settings(Some(RootCertStore::empty()), Arc::clone(&latest)).ok()?;
+    let name = ServerName::try_from(target.server_name().to_owned()).ok()?;
 
     let stream = super::connect(&super::HttpClient::new(target.clone())).await.ok()?;
-    let _rejected = state.handshake(Arc::new(trusts_nothing), target, stream).await;
-    state.certificate()
+    let error = TlsConnector::from(Arc::new(trusts_nothing)).connect(name, stream).await.err()?;
+
+    let unknown_name = rustls::Error::AlertReceived(AlertDescription::UnrecognisedName);
+    if error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&unknown_name) {
+        return Some(Presented::UnknownName);
+    }
+    latest.lock().unwrap_or_else(PoisonError::into_inner).take().map(Presented::Certificate)
 }
 
 /// The text must not contain the current time, because a changed failure reason is sent to all peers.
@@ -221,13 +259,13 @@ fn load_roots(trust: &Trust) -> Result<Option<RootCertStore>, String> {
     Ok(Some(roots))
 }
 
-/// Standard verification, except that it first records the certificate's validity, even if it then rejects it.
+/// Standard verification, except that it first records the certificate, even if it then rejects it.
 #[derive(Debug)]
 struct Verifier {
     /// `None` accepts any certificate.
     roots: Option<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
-    certificate: Arc<Mutex<Option<CertificateValidity>>>,
+    certificate: LatestCertificate,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -239,8 +277,8 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let validity = CertificateValidity::of(certificate);
-        *self.certificate.lock().unwrap_or_else(PoisonError::into_inner) = validity;
+        *self.certificate.lock().unwrap_or_else(PoisonError::into_inner) =
+            Certificate::new(certificate, name);
 
         if let Some(roots) = &self.roots {
             let parsed = ParsedCertificate::try_from(certificate)?;

@@ -161,6 +161,7 @@ fn heartbeat(send: u64) -> Request {
         lacks_arbiter: false,
         lease_limit: None,
         expired_certificates: None,
+        handshakes: [].into(),
         shared: Digest([7; 32]),
         reference: None,
         admissions: Vec::new(),

@@ -245,6 +245,10 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     lease: reference.map(|_| Duration::from_millis(at % 1_000)),
                     lacks_arbiter: preflight_ok,
                     lease_limit: preflight_ok.then_some(up_for),
+                    handshakes: preflight_reason
+                        .iter()
+                        .map(|name| (name.clone(), vipward_core::CertificateState::Wrong))
+                        .collect(),
                     expired_certificates: preflight_reason.clone().map(|name| [name].into()),
                     shared,
                     reference,

@@ -18,7 +18,8 @@ use super::comparison::WireComparison;
 use super::consistency::{WireAdmission, WireReference};
 use super::election::WireWithdrawal;
 use super::{
-    FromPeer, Names, WireError, WireStanding, bounds, digest, micros, priority, sanitize_text,
+    FromPeer, Names, WireError, WireStanding, bounds, digest, handshakes, micros, priority,
+    sanitize_text,
 };
 
 /// Limit on the alarms decoded from one heartbeat. Further alarms are ignored.
@@ -70,6 +71,9 @@ pub(super) struct WireHeartbeat<'a> {
     /// The expired certificates of the sender's load balancer; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expired_certificates: Option<Vec<String>>,
+    /// The state of the certificate for each server name on which the nodes may differ.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    handshakes: BTreeMap<String, String>,
     /// The digest of the settings that all nodes share, including vote-only witnesses; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
@@ -329,6 +333,7 @@ impl<'a> WireHeartbeat<'a> {
                 .expired_certificates
                 .as_ref()
                 .map(|names| names.iter().map(ToString::to_string).collect()),
+            handshakes: handshakes::encode(&beat.handshakes),
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
             reference: beat.reference.map(WireReference::encode),
             admissions: WireAdmission::encode_all(&beat.admissions, names)?,
@@ -379,6 +384,7 @@ impl<'a> WireHeartbeat<'a> {
             expired_certificates: self.expired_certificates.map(|names| {
                 names.iter().take(MAX_CERTIFICATES).map(|name| sanitize_text(name)).collect()
             }),
+            handshakes: handshakes::decode(&self.handshakes),
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
             reference: self.reference.map(WireReference::decode).transpose()?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,

@@ -17,6 +17,7 @@ mod consistency;
 mod election;
 #[cfg(test)]
 mod fuzz;
+mod handshakes;
 mod heartbeat;
 mod operator;
 mod query;

@@ -142,7 +142,7 @@ pub(crate) fn balancer_not_running(shared: &Shared) -> String {
 
 pub(crate) fn config_unapplied(unapplied: &str) -> String {
     format!(
-        "changed on disk, but not loaded by the load balancer: {unapplied}; reload it, or restart its container if a mounted file was replaced"
+        "changed on disk, but not loaded by the load balancer: {unapplied}; reload it, or restart its container for a template or a single mounted file"
     )
 }
 

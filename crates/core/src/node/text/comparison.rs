@@ -5,6 +5,7 @@ use super::verdict::Advice;
 use crate::election::defect::Defect;
 use crate::election::group::Group;
 use crate::node::Node;
+use crate::protocol::certificate::CertificateState;
 use crate::protocol::history::ChangedSide;
 use crate::protocol::types::NodeId;
 
@@ -26,7 +27,10 @@ impl Node {
         let name = self.shared.config.name(node);
         let remedy = match defect {
             Defect::Check(_) => CHECK_REMEDY,
-            Defect::Certificate(_) => {
+            Defect::Certificate(_, CertificateState::Wrong) => {
+                "install a certificate for that name, and reload the load balancer"
+            }
+            Defect::Certificate(..) => {
                 "install the renewed certificate, and reload the load balancer"
             }
         };

@@ -58,8 +58,8 @@ impl Node {
                             name(master)
                         )
                     }
-                    Risk::ExpiredCertificate { next } => format!(
-                        "{serves}; a certificate has expired there, but not on {}",
+                    Risk::BadCertificate { next } => format!(
+                        "{serves}; a certificate is expired or wrong there, but not on {}",
                         name(next)
                     ),
                     Risk::TooFewServers => {

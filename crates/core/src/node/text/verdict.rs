@@ -231,7 +231,7 @@ impl Node {
                 advice.add_remedy("find the cause of the failovers: `sudo vipward events --all`");
             }
             Risk::WeakerStandby { next } => self.on_weaker_node(group, next, holder, advice),
-            Risk::ExpiredCertificate { next } => {
+            Risk::BadCertificate { next } => {
                 self.on_weaker_node(group, holder, next, advice);
                 advice.add_remedy(format!("or {switchover}"));
             }

@@ -1,0 +1,47 @@
+//! The warnings about files that are not compared.
+
+use super::{LAN, on_node};
+
+#[test]
+fn only_the_operators_own_exclusion_silences_the_warning_about_a_later_file() {
+    on_node(|node| {
+        node.start_nginx("server { listen 80; return 200; }");
+        let (_, file) = node.init(LAN);
+
+        node.shell(
+            "mkdir ROOT/conf/ssl; cd ROOT/conf/ssl; touch params local users; cp ROOT/site.pem ca",
+        );
+        node.start_nginx(
+            "server { listen 80; include ssl/params; include ssl/local; auth_basic_user_file ssl/users;
+                      ssl_client_certificate ssl/ca; return 200; }",
+        );
+        let with = |patterns: &str| file.replace("files = [", &format!("files = [{patterns},"));
+        node.configure(&with("'!ROOT/conf/ssl/local'"));
+
+        let status = node.wait_for_status("verifies");
+        let advised = ["params", "users", "ca"].map(|name| format!("\"!!ROOT/conf/ssl/{name}\""));
+        node.assert_has(&status, &advised.each_ref().map(String::as_str));
+        assert!(!status.contains("ssl/local"), "{status}");
+
+        let warnings = node.check(&with(&advised.join(","))).stderr;
+        assert_eq!(warnings.matches("does not compare").count(), 1, "{warnings}");
+        node.assert_has(&warnings, &["parses ROOT/conf/ssl/local,"]);
+    });
+}
+
+#[test]
+fn init_names_the_limits_that_a_site_exceeds() {
+    on_node(|node| {
+        node.write("conf/large", &"# A comment.\n".repeat(1_400_000));
+        let includes: String =
+            (10..50).map(|number| format!("include ROOT/{number}/*.conf;")).collect();
+        node.start_nginx(&format!("{includes} include large; server {{ listen 80; return 200; }}"));
+
+        let (output, _) = node.init(LAN);
+        node.assert_has(
+            &output,
+            &["too many directories, so ROOT/42/*.conf", "16 MiB", "\"!ROOT/conf/large\""],
+        );
+        assert!(!output.contains("read-files.conf"), "{output}");
+    });
+}
