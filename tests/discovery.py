@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the parts of load balancer discovery that depend on systemd or Podman. Requires root.
+"""Tests the parts of load balancer discovery that depend on systemd, Podman or Docker. Requires root.
 
 Usage: tests/discovery.py PROGRAM [CASE...]
 """
@@ -11,8 +11,9 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import composed
 import containerized
-from harness.catalogue import image, podman
+from harness.catalogue import docker, image, podman
 from harness.catalogue.sites import Feature, Nginx
 from harness.commands import REPOSITORY
 from harness.runner import isolated, judged, summarize
@@ -76,6 +77,7 @@ CASES: dict[str, Callable[[Path], None]] = {
     "container-questions": containerized.ask_instead_of_guessing,
     "container-mounts": containerized.change_mounts,
     **{name: partial(containerized.exercise, site) for name, site in containerized.SITES.items()},
+    **{name: partial(composed.exercise, project) for name, project in composed.PROJECTS.items()},
 }
 
 
@@ -86,10 +88,14 @@ def main() -> int:
     if not set(sys.argv[2:]) <= set(CASES):
         sys.exit(f"the cases are: {' '.join(CASES)}")
 
+    cases = sys.argv[2:] or list(CASES)
     podman.prepare()
+    if any(case in composed.PROJECTS for case in cases):
+        docker.prepare()
+
     with tempfile.TemporaryDirectory(prefix="vipward-discovery-") as directory:
         layer = image.build(Path(directory), Path(sys.argv[1]))
-        for case in sys.argv[2:] or CASES:
+        for case in cases:
             result = isolated(__file__, "--inside", case, layer)
             judged(
                 f"discovery: {case}", f"exit status {result.returncode}\n{result.stdout}" if result.returncode else ""

@@ -75,6 +75,7 @@ class Container:
         self.root = self.path / "root"
         self.environment = dict(ENVIRONMENT)
         self.process: subprocess.Popen[bytes] | None = None
+        self.nspawn_options: list[str] = []
         self._groups = contextlib.ExitStack()
         for part in ("upper", "work", "root"):
             (self.path / part).mkdir(parents=True)
@@ -137,6 +138,7 @@ class Container:
             "--resolv-conf=off",
             "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK",
             "--console=pipe",
+            *self.nspawn_options,
             "-D",
             str(self.root),
             "-b",
