@@ -182,6 +182,18 @@ class Replacement(unittest.TestCase):
                 self.assertEqual({machine.image for machine in world.machines.values()}, {"old"})
                 self.assertNotIn("lb-a", world.targets("terminate"))
 
+    def test_only_the_files_of_the_image_force_a_switchover(self):
+        world = with_image("new")
+        world.machines["lb-b"] = world.new_machine()
+        self.assertIn("switchover was refused", world.replace("master"))
+        self.assertEqual(world.served, {"old"})
+
+    def test_a_new_node_from_an_earlier_run_passes_wait_before_it_gets_clients(self):
+        world = with_image("new")
+        world.machines["lb-b"] = world.new_machine()
+        self.assertEqual(world.replace(), "")
+        self.assertLess(world.history.index(("wait", "lb-b")), world.history.index(("switch_over", "lb-b")))
+
     def test_an_unknown_probe_is_no_evidence(self):
         world = with_image("new")
         world.probe_state = "unknown"
