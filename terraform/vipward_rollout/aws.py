@@ -72,12 +72,13 @@ class Aws:
         for entry in (entry for reservation in described["Reservations"] for entry in reservation["Instances"]):
             node, state = attached[entry["InstanceId"]], entry["State"]["Name"]
             if state not in ("shutting-down", "terminated"):
-                age = datetime.now(UTC) - datetime.fromisoformat(entry["LaunchTime"])
+                launched = datetime.fromisoformat(entry["LaunchTime"])
                 found[node.name] = Instance(
                     id=entry["InstanceId"],
                     state=state,
                     is_outdated=node.template_id is not None and self.is_outdated(entry, node.template_id),
-                    is_recent=state in ("pending", "running") and age < BOOT_TIME,
+                    is_recent=state in ("pending", "running") and datetime.now(UTC) - launched < BOOT_TIME,
+                    launched_at=launched.timestamp(),
                 )
         return found
 

@@ -36,7 +36,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     add("--replace", action="store_true", help="also replace each instance whose launch template has changed")
     add("--files", choices=("image", "master"), help="with --replace: the source of a new load balancer's files")
     add("--module", metavar="ADDRESS", help="the cluster's module, such as module.vipward, if there are several")
-    add("--timeout", metavar="SECONDS", type=int, default=600, help="the limit for each boot and wait (default: 600)")
+    add("--timeout", metavar="SECONDS", type=int, default=600, help="the limit for each waiting period (default: 600)")
     # One list keeps their order, which determines their precedence.
     for option, value in (("-var", "NAME=VALUE"), ("-var-file", "FILE")):
         add(
@@ -86,7 +86,7 @@ def roll_out(options: argparse.Namespace, terraform: Terraform, connect: Callabl
     else:
         steps = decisions.plan_update(cluster, seen)
     unfinished = [] if interrupted else [change.address for change in changes]
-    print_plan(unfinished, steps, options.files)
+    print_plan(cluster, unfinished, steps, options.files)
     if options.dry_run:
         return
     if not options.yes:
@@ -95,11 +95,11 @@ def roll_out(options: argparse.Namespace, terraform: Terraform, connect: Callabl
     if unfinished:
         print("Finishing the interrupted apply.", flush=True)
         terraform.apply()
-    rollout = Rollout(cluster, nodes, terraform, options.files)
-    for number, step in enumerate(steps, 1):
-        print(f"[{number}/{len(steps)}] {step.node}: {step.action.value}", flush=True)
-        rollout.take(step)
-    print_result(options, cluster, nodes)
+    Rollout(cluster, nodes, terraform, options.files).carry_out(steps, seen)
+    if steps[-1].action is Action.RESTORE:
+        roll_out(options, terraform, connect)
+    else:
+        print_result(options, cluster, nodes)
 
 
 def observe(options: argparse.Namespace, cluster: Cluster, nodes: Nodes) -> Observation:
@@ -120,13 +120,15 @@ def describe(cluster: Cluster, seen: Observation, name: str) -> str:
     role = "witness" if cluster.nodes[name].is_witness else f"master of {groups}" if groups else "standby"
     instance = seen.instances.get(name)
 
-    outdated = decisions.differences(cluster, seen, name) + (["instance"] if instance and instance.is_outdated else [])
-    facts = [decisions.problem(seen, name), f"has an outdated {' and '.join(outdated)}" if outdated else None]
+    outdated = decisions.differences(cluster, seen, name) + (
+        ["launch template"] if instance and instance.is_outdated else []
+    )
+    facts = [decisions.problem(seen, name), f"needs the new {' and '.join(outdated)}" if outdated else None]
     identity = f"{role}, {instance.id}" if instance else role
     return f"{name} ({identity}) {', and '.join(filter(None, facts)) or 'is up to date'}"
 
 
-def print_plan(unfinished: list[str], steps: list[Step], files: Files | None) -> None:
+def print_plan(cluster: Cluster, unfinished: list[str], steps: list[Step], files: Files | None) -> None:
     print("\nPlan:")
     for address in unfinished:
         print(f"  Finish the interrupted apply: update {address}")
@@ -134,6 +136,9 @@ def print_plan(unfinished: list[str], steps: list[Step], files: Files | None) ->
         print(f"  {number}. {step.node}: {step.action.value}")
     if files and any(step.action in (Action.REPLACE, Action.JOIN) for step in steps):
         print(FILES_NOTICES[files])
+        for group in cluster.groups:
+            if not group.has_probe:
+                print(f"warning: group {group.name} has no probe, so only the health checks test a new node.")
     print(flush=True)
 
 

@@ -14,6 +14,7 @@ class Action(Enum):
     WAIT = "wait"
     REPLACE = "replace the instance"
     JOIN = "bring the instance into service"
+    RESTORE = "return to service, and take over from a faulty new master; then plan again"
 
 
 @dataclass(frozen=True)
@@ -42,7 +43,7 @@ def problem(seen: Observation, node: str) -> str | None:
         return "has not finished its first boot"
     if not report.status:
         return "is not running vipward"
-    if report.status.standing != "ready" and not report.is_paused:
+    if report.status.standing != "ready" and report.pause != "witness":
         return f"is in the state {report.status.standing}"
     if not report.status.votes:
         return "does not vote yet, or has no quorum"
@@ -119,6 +120,12 @@ def update_steps(cluster: Cluster, seen: Observation) -> list[Step]:
     return [Step(Action.UPDATE, name) for name in order]
 
 
+def postponed(steps: list[Step]) -> list[Step]:
+    """Moves the first step to the end of its pass."""
+    end = next((index for index, step in enumerate(steps) if step.action is not steps[0].action), len(steps))
+    return [*steps[1:end], steps[0], *steps[end:]]
+
+
 def require_same_arbiter(cluster: Cluster, seen: Observation) -> None:
     if any(report.status and report.layout and report.arbiter != cluster.arbiter for report in seen.reports.values()):
         raise Failure(f"the arbiter has changed. Follow 'Change groups, addresses or the arbiter' {README}.")
@@ -185,11 +192,15 @@ def plan_replacement(cluster: Cluster, seen: Observation, files: Files, interrup
         if name == interrupted or (name in seen.instances and seen.instances[name].is_outdated)
     ]
     require_same_arbiter(cluster, seen)
+    for name in cluster.balancers:
+        is_needed = name not in outdated or not all(seen.master(group) for group in cluster.groups)
+        if (name in seen.paused("replacement") and is_needed) or faulty_successors(cluster, seen, name):
+            return [Step(Action.RESTORE, name)]
     require_replaceable(cluster, seen, outdated)
 
     current = [name for name, node in cluster.nodes.items() if node.template_id and name not in outdated]
     broken = [name for name in cluster.nodes if problem(seen, name) and not master_rank(cluster, seen, name)]
-    is_paused = any(report.is_paused for report in seen.reports.values())
+    is_paused = bool(seen.paused("witness"))
 
     # Every other apply would launch the interrupted node too. No other node may be terminated while a voter is down.
     urgent = [name for name in outdated if name in broken or name == interrupted]
@@ -237,8 +248,21 @@ def require_replaceable(cluster: Cluster, seen: Observation, outdated: list[str]
         if not seen.reports or master_rank(cluster, seen, name) or not (name in outdated or is_expected):
             raise unreachable(seen, name)
 
-    for name in in_maintenance(seen):
-        if name not in outdated and not seen.reports[name].is_paused:
+    for name, status in seen.statuses.items():
+        report = seen.reports[name]
+        if status.standing == "quarantined" and name not in outdated and not report.is_new:
+            raise Failure(
+                f"{name} is quarantined, but is not a new node. `sudo vipward status` on it shows what to do."
+            )
+        if status.standing != "maintenance":
+            continue
+
+        if not report.pause and not report.is_new:
+            raise Failure(
+                f"{name} is in maintenance, which this command has no record of enabling. When the work on that node"
+                f" is finished, run `sudo vipward maintenance off {name}`, or terminate its instance."
+            )
+        if name not in outdated and report.pause != "witness":
             raise Failure(
                 f"{name} is in maintenance. If its image is faulty, revert or fix the change, and apply."
                 f" To use this instance, run `sudo vipward maintenance off {name}`. Then run this command again."
@@ -254,9 +278,27 @@ def successors(cluster: Cluster, seen: Observation, node: str) -> dict[Group, st
         candidates = [name for name in group.candidates if name in current]
         if node in group.candidates and master in candidates:
             found[group] = master
-        elif master == node and candidates:
+        elif node in group.candidates and candidates:
             found[group] = candidates[0]
     return found
+
+
+def faulty_successors(cluster: Cluster, seen: Observation, node: str) -> dict[Group, str]:
+    """The groups and their masters that `node` should take over, because a newer instance fails to serve them."""
+    is_retired = node in seen.paused("replacement")
+    if problem(seen, node) and not is_retired:
+        return {}
+
+    own, faulty = seen.instances[node], set()
+    masters = {group: master for group in cluster.groups if node in group.candidates and (master := seen.master(group))}
+    for group, master in masters.items():
+        other = seen.instances.get(master)
+        is_successor = other and other.launched_at > own.launched_at and (other.is_outdated or own.is_outdated)
+        # The daemons handle a failing check themselves, unless the standby is in maintenance.
+        has_defect = is_retired and master in seen.statuses and seen.statuses[master].defect
+        if is_successor and (has_defect or any(view.probe == "failing" for view in seen.views(group))):
+            faulty.add(master)
+    return {group: master for group, master in masters.items() if master in faulty}
 
 
 def standby_to_pause(cluster: Cluster, seen: Observation, witness: str) -> str | None:

@@ -6,6 +6,8 @@ from typing import Any, Literal
 Json = dict[str, Any]
 # The source of a new load balancer's files.
 Files = Literal["image", "master"]
+# Why a rollout puts a node in maintenance: for the witness's replacement, for its own, or because it is faulty.
+Pause = Literal["witness", "replacement", "fault"]
 
 
 class Failure(Exception):
@@ -78,6 +80,7 @@ class Instance:
     is_outdated: bool
     # Whether the instance is so new that its agent may not have registered yet.
     is_recent: bool
+    launched_at: float
 
 
 @dataclass(frozen=True)
@@ -115,8 +118,10 @@ class Report:
     layout: str | None
     arbiter: str | None
     is_booting: bool
-    # Whether the node is in maintenance only because the witness is being replaced.
-    is_paused: bool
+    # Whether the node has never been eligible to become master.
+    is_new: bool
+    # None unless a rollout has put the node in maintenance.
+    pause: Pause | None
     # None if the daemon is not running.
     status: Status | None
 
@@ -146,6 +151,9 @@ class Observation:
         """The nodes report at different times, so the latest election counts."""
         views = self.views(group)
         return max(views, key=lambda view: (view.term, view.master is not None)).master if views else None
+
+    def paused(self, reason: Pause) -> list[str]:
+        return [name for name, report in self.reports.items() if report.pause == reason]
 
     def peers_that_reach(self, node: str) -> list[str]:
         return [name for name, status in self.statuses.items() if node in status.reachable_peers]

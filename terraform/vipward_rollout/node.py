@@ -29,7 +29,7 @@ PACKAGES = Path("/var/cache/vipward")
 BOOT_STEPS = Path("/var/lib/vipward-boot")
 BOOT_ERROR = Path("/etc/motd.d/vipward")
 LOCK = Path("/run/vipward-rollout.lock")
-# Distinguishes the maintenance during a witness's replacement from an operator's, which the rollout must not end.
+# The reason for the rollout's own maintenance, which distinguishes it from an operator's.
 PAUSED = Path("/run/vipward-rollout.paused")
 
 LOCK_SECONDS = 90
@@ -152,9 +152,18 @@ def inspect(tests_arbiter: bool) -> Json:
         "layout": layout(settings) if "nodes" in settings else None,
         "arbiter": arbiter(settings),
         "is_booting": bool(unfinished_boot_steps()) or not CONFIGURATION.exists(),
-        "is_paused": PAUSED.exists() and status.get("standing") == "maintenance",
+        "is_new": "state" in settings and is_new(Path(settings["state"]["directory"])),
+        "pause": PAUSED.read_text() if PAUSED.exists() and status.get("standing") == "maintenance" else None,
         "status": summarize(status) if status else None,
     }
+
+
+def is_new(state: Path) -> bool:
+    """Whether the event log is complete, and shows that this node has never been eligible."""
+    journal = read(state / "journal.jsonl")
+    if journal is None or (state / "journal.jsonl.1").exists():
+        return False
+    return not re.search(rb'"to":"(probation|ready)"', journal)
 
 
 def summarize(status: Json) -> Json:
@@ -223,7 +232,24 @@ def await_checks(seconds: int) -> None:
 
 
 def wait(seconds: int) -> None:
-    require("vipward", "wait", "--timeout", f"{seconds}s")
+    """Gives up early if clients cannot use this master, so that the caller can switch back."""
+    command = ["vipward", "wait", "--timeout", f"{seconds}s"]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, encoding="utf-8") as process:
+        while True:
+            try:
+                errors = process.communicate(timeout=10)[1]
+                break
+            except subprocess.TimeoutExpired:
+                if is_failing_master(daemon_status()):
+                    process.terminate()
+
+    if process.returncode:
+        raise Failed(f"`{' '.join(command)}` failed:\n{errors}")
+
+
+def is_failing_master(status: Json) -> bool:
+    alarms = [alarm["name"] for peer in status.get("peers", []) for alarm in peer["alarms"]]
+    return "vip-unreachable" in alarms and any(group["role"] == "master" for group in status["groups"])
 
 
 def probe(group: str, seconds: int) -> Json:
@@ -364,9 +390,9 @@ def begin_maintenance(target: str) -> None:
 
 
 @exclusive()
-def pause() -> None:
+def pause(reason: str) -> None:
     if daemon_status().get("standing") != "maintenance":
-        PAUSED.touch()
+        PAUSED.write_text(reason)
         try:
             require("vipward", "maintenance", "on")
         except Failed:
@@ -375,10 +401,19 @@ def pause() -> None:
 
 
 @exclusive()
-def resume() -> None:
-    if PAUSED.exists():
+def resume(seconds: int) -> None:
+    """Undoes `pause`. The node was in service with its files, even if a new master has different ones."""
+
+    def obstacle() -> str | None:
+        status = daemon_status()
+        if status.get("standing") == "quarantined" and reason == b"replacement":
+            require("vipward", "admit", status["node"])
+        return None if status.get("standing") == "ready" else f"the node is not ready: {status.get('standing_reason')}"
+
+    if reason := read(PAUSED):
         require("vipward", "maintenance", "off")
         PAUSED.unlink()
+        poll(seconds, obstacle)
 
 
 # --- the protocol ---------------------------------------------------------------------------------

@@ -1,17 +1,22 @@
-"""Carries out the steps of a plan. Each step observes the cluster again, and is safe to repeat."""
+"""Carries out the steps of a plan. Each step is safe to repeat."""
 
 import contextlib
 from collections.abc import Callable, Iterator
 
 from . import decisions, state
 from .decisions import Action, Step
-from .model import Cluster, Failure, Files, Group, Instance, Observation
+from .model import Cluster, Failure, Files, Group, Instance, Observation, Pause, Unreachable
 from .nodes import Nodes, announce, attempts
 from .terraform import Terraform
 
 # The time that a voter has to return, for example from its voting delay, before a replacement is refused.
 SETTLING_SECONDS = 30
-REPAIR_ADVICE = "To repair the cluster, revert or fix the change, apply, and run this command again."
+REPAIR_ADVICE = "Fix the cause, or revert the change and apply. Then run this command again."
+PAUSE_REASONS = {
+    "witness": "until the witness is back",
+    "replacement": "until its replacement",
+    "fault": "because it is faulty",
+}
 
 
 class SiteFailure(Failure):
@@ -32,6 +37,22 @@ class Rollout:
     def __init__(self, cluster: Cluster, nodes: Nodes, terraform: Terraform, files: Files | None) -> None:
         self.cluster, self.nodes, self.terraform, self.files = cluster, nodes, terraform, files
 
+    def carry_out(self, steps: list[Step], planned_from: Observation) -> None:
+        ranks = {name: decisions.master_rank(self.cluster, planned_from, name) for name in self.cluster.nodes}
+        remaining = list(steps)
+        while remaining:
+            step = remaining[0]
+            # Masters are last, even if a group has moved since the plan was made.
+            if step.action in (Action.UPDATE, Action.CONFIGURE) and step.node in self.cluster.balancers:
+                rank = decisions.master_rank(self.cluster, self.nodes.observe([step.node]), step.node)
+                if rank > ranks[step.node]:
+                    ranks[step.node], remaining = rank, decisions.postponed(remaining)
+                    continue
+
+            del remaining[0]
+            print(f"[{len(steps) - len(remaining)}/{len(steps)}] {step.node}: {step.action.value}", flush=True)
+            self.take(step)
+
     def take(self, step: Step) -> None:
         match step.action:
             case Action.UPDATE:
@@ -46,6 +67,8 @@ class Rollout:
                 self.replace(step.node)
             case Action.JOIN:
                 self.join(step.node)
+            case Action.RESTORE:
+                self.restore(step.node)
 
     def configure(self, node: str) -> None:
         self.nodes.run(node, "configure", sha256=self.cluster.configuration_sha256)
@@ -74,7 +97,10 @@ class Rollout:
             if self.cluster.nodes[node].is_witness:
                 with recovering(failure):
                     self.resume_standby()
-            raise Failure(f"{failure}\nUntil the rollout is complete, the cluster may have no standby.") from failure
+            if self.nodes.observe([node]).paused("replacement"):
+                with recovering(failure):
+                    self.restore(node)
+            raise
 
         self.join(node, former)
 
@@ -96,13 +122,14 @@ class Rollout:
 
         if self.cluster.nodes[node].is_witness:
             if standby := decisions.standby_to_pause(self.cluster, seen, node):
-                announce(standby, "vipward maintenance on, until the witness is back")
-                self.nodes.run(standby, "pause")
+                self.pause(standby, "witness")
         elif seen.peers_that_reach(node):
             is_master = decisions.mastered_groups(self.cluster, seen, node)
             if is_master or not decisions.problem(self.nodes.observe([node]), node):
                 self.promote_successors(node, seen)
-            self.begin_maintenance(node, seen)
+                self.pause(node, "replacement")
+            else:
+                self.pause(node, "fault")
             self.drain(node)
 
         self.require_none(node, decisions.termination_obstacles)
@@ -116,15 +143,27 @@ class Rollout:
             "\n  ".join([f"it is not safe to terminate {node}. Fix this, and run the command again:", *reasons])
         )
 
-    def begin_maintenance(self, node: str, seen: Observation) -> None:
-        """A peer sends the command, because a faulty image may run vipward without an SSM Agent."""
-        if peers := seen.peers_that_reach(node):
-            announce(node, "vipward maintenance on")
-            self.nodes.run(peers[0], "begin_maintenance", target=node)
+    def pause(self, node: str, reason: Pause) -> None:
+        announce(node, f"vipward maintenance on, {PAUSE_REASONS[reason]}")
+        try:
+            self.nodes.run(node, "pause", reason=reason)
+        except Unreachable:
+            # A faulty image may run vipward without an SSM Agent.
+            if reason != "fault":
+                raise
+            if peers := self.observe_others(node).peers_that_reach(node):
+                self.nodes.run(peers[0], "begin_maintenance", target=node)
+
+    def resume(self, node: str) -> None:
+        announce(node, "vipward maintenance off")
+        self.nodes.run(node, "resume", seconds=self.nodes.timeout)
 
     def drain(self, node: str) -> None:
         def draining() -> list[tuple[int, int]]:
-            statuses = self.nodes.observe(set(self.cluster.balancers) - {node}).statuses.values()
+            seen = self.nodes.observe()
+            if decisions.faulty_successors(self.cluster, seen, node):
+                raise Failure(f"the new master has failed while {node} was draining.")
+            statuses = seen.statuses.values()
             return [(status.drains[node], status.drain_seconds) for status in statuses if node in status.drains]
 
         if drains := draining():
@@ -141,7 +180,7 @@ class Rollout:
         has_switched = False
         try:
             for group, successor in successors.items():
-                if seen.master(group) == node:
+                if seen.master(group) != successor:
                     has_switched = True
                     self.switch_over(group, successor, force=self.files == "image")
                 if group.has_probe:
@@ -153,10 +192,33 @@ class Rollout:
             if not has_switched and not isinstance(failure, SiteFailure):
                 raise
             with recovering(failure):
-                for group in successors:
-                    self.switch_over(group, node, force=True)
+                for group, successor in successors.items():
+                    former = seen.master(group)
+                    self.switch_over(group, former if former and former != successor else node, force=True)
                 for successor in sorted(set(successors.values())):
-                    self.begin_maintenance(successor, self.nodes.observe([node]))
+                    self.pause(successor, "fault")
+
+    def restore(self, node: str) -> None:
+        """Returns an old node to service, and lets it take over from a faulty new master."""
+        seen = self.nodes.observe()
+        faulty = decisions.faulty_successors(self.cluster, seen, node)
+        if node in seen.paused("replacement"):
+            self.resume(node)
+
+        for group in faulty:
+            self.switch_over(group, node, force=True)
+        try:
+            for group in faulty:
+                if group.has_probe:
+                    self.require_probe(group, node)
+        except SiteFailure as failure:
+            # The site fails on both nodes, so the cause is elsewhere.
+            with recovering(failure):
+                for group, master in faulty.items():
+                    self.switch_over(group, master, force=True)
+
+        for master in sorted(set(faulty.values())):
+            self.pause(master, "fault")
 
     def switch_over(self, group: Group, to: str, *, force: bool) -> None:
         announce(to, f"vipward switchover {group.name} --to {to}" + (" --force" if force else ""))
@@ -168,7 +230,11 @@ class Rollout:
         reasons = []
         for observer in observers:
             announce(observer, f"probing the VIP of group {group.name}")
-            result = self.nodes.run(observer, "probe", group=group.name, seconds=self.nodes.timeout)
+            try:
+                result = self.nodes.run(observer, "probe", group=group.name, seconds=self.nodes.timeout)
+            except Unreachable as failure:
+                reasons.append(str(failure))
+                continue
 
             if result["state"] == "failing":
                 raise SiteFailure(f"the probe of group {group.name} fails with {master} as master: {result['reason']}")
@@ -194,11 +260,20 @@ class Rollout:
             with recovering(failure):
                 if is_witness:
                     self.resume_standby()
-                elif not decisions.is_site_failing_elsewhere(self.cluster, seen := self.observe_others(node), node):
-                    self.begin_maintenance(node, seen)
+                else:
+                    self.withdraw(node)
+
+    def withdraw(self, node: str) -> None:
+        """Takes a faulty new node out of service. A failover or failback may already have made it master."""
+        seen = self.observe_others(node)
+        if not seen.peers_that_reach(node) or decisions.is_site_failing_elsewhere(self.cluster, seen, node):
+            return
+
+        for group in decisions.mastered_groups(self.cluster, seen, node):
+            if healthy := [name for name in group.candidates if name != node and not decisions.problem(seen, name)]:
+                self.switch_over(group, healthy[0], force=True)
+        self.pause(node, "fault")
 
     def resume_standby(self) -> None:
-        for name, report in self.nodes.observe(self.cluster.balancers).reports.items():
-            if report.is_paused:
-                announce(name, "vipward maintenance off")
-                self.nodes.run(name, "resume")
+        for name in self.nodes.observe(self.cluster.balancers).paused("witness"):
+            self.resume(name)

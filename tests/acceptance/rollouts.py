@@ -9,8 +9,10 @@ from deployment import (
     FILE,
     FIREWALLED,
     FIRST,
+    IMAGES,
     INTERNET,
     SECOND,
+    SITE,
     UNBOOTABLE,
     deployed,
     group,
@@ -143,14 +145,32 @@ def bad_images_never_take_the_last_good_node(lab):
         cluster.require_settled()
 
 
+def the_old_master_returns_if_the_new_one_fails_during_the_drain(lab):
+    with deployed(lab) as cluster:
+        before, (master, standby) = cluster.instances(), cluster.roles()
+        cluster.apply(ami_id=SECOND)
+
+        def break_the_new_master(instance, comment):
+            if instance == before[master] and comment.endswith("pause"):
+                cluster.machine(standby).write(SITE, IMAGES[FIREWALLED][SITE])
+                cluster.shell(standby, "systemctl reload nginx")
+
+        lab.gateway.run_command.observer = break_the_new_master
+        cluster.replace("image", code=1)
+        demand(cluster.roles()[0] == master, f"the group was not switched back:\n{cluster.output()}")
+        demand(cluster.status(standby)["standing"] == "maintenance", "the faulty node is in service")
+        require_replaced(cluster, before, standby)
+        cluster.require_undisturbed(2, 4, 1, may_page=True)
+
+
 def self_healing_nodes_with_an_arbiter_get_the_files_of_the_master(lab):
     names = ["lb-a", "lb-b"]
     with deployed(lab, nodes=nodes(*names), arbiter={"kind": "s3"}, self_healing=names) as cluster:
         before, (_, standby) = cluster.instances(), cluster.roles()
         cluster.apply(ami_id=SECOND)
 
-        # With a node in maintenance, no `wait` precedes the replacement.
-        cluster.shell(standby, "vipward maintenance on")
+        # If an earlier run has withdrawn a node, no `wait` precedes the replacement.
+        cluster.shell(standby, "vipward maintenance on; printf fault > /run/vipward-rollout.paused")
         lab.gateway.denied_to_nodes = {"s3:GetObject", "s3:PutObject"}
         try:
             demand("cannot use the arbiter" in cluster.replace("master", "--timeout", "1", code=1), cluster.output())
@@ -213,6 +233,7 @@ def a_rollout_that_is_killed_at_each_step_resumes(lab):
 ALL = [
     changes_roll_out_on_a_cluster_from_the_previous_module,
     bad_images_never_take_the_last_good_node,
+    the_old_master_returns_if_the_new_one_fails_during_the_drain,
     self_healing_nodes_with_an_arbiter_get_the_files_of_the_master,
     a_rollout_that_is_killed_at_each_step_resumes,
 ]

@@ -55,7 +55,8 @@ class Machine:
     standing: str = "ready"
     is_running: bool = True
     has_agent: bool = True
-    is_paused: bool = False
+    pause: str | None = None
+    is_new: bool = False
     connections: int = 0
 
 
@@ -70,6 +71,8 @@ class World:
 
         self.history, self.served = [], {"old"}
         self.kill_after = None
+        # What happens once, after an action on a node.
+        self.events = {}
 
     def roll_out(self, *arguments):
         """Returns the error, or an empty string."""
@@ -90,6 +93,7 @@ class World:
 
     def record(self, action, name):
         self.history.append((action, name))
+        self.events.pop((action, name), lambda: None)()
         if len(self.history) == self.kill_after:
             raise Killed
 
@@ -163,12 +167,14 @@ class World:
         self.untracked.discard(name)
         machine = self.machines[name] = self.new_machine()
         if name != "witness" and machine.files != self.reference():
-            machine.standing = "quarantined"
+            machine.standing, machine.is_new = "quarantined", True
         self.record("launch", name)
 
     def instances(self):
         found = {
-            name: Instance(machine.id, "running", machine.image != self.image, name in self.targets("launch"))
+            name: Instance(
+                machine.id, "running", machine.image != self.image, name in self.targets("launch"), int(machine.id[2:])
+            )
             for name, machine in self.machines.items()
         }
         for name in self.self_healing - self.machines.keys():
@@ -232,7 +238,8 @@ class World:
         return describe(machine.configuration) | {
             "package": None,
             "is_booting": False,
-            "is_paused": machine.is_paused,
+            "is_new": machine.is_new,
+            "pause": machine.pause,
             "status": status if machine.is_running else None,
         }
 
@@ -253,7 +260,8 @@ class World:
         self.await_checks(name, seconds)
         ready = {peer for peer in self.running() if self.machines[peer].standing == "ready"}
         is_complete = len(self.running()) == len(self.names) and not self.has_stale_policy
-        if not is_complete or name not in ready or len(ready - {"witness"}) < 2:
+        is_down = any(self.machines[master].files == FAILS_PROBE for master in self.masters.values())
+        if is_down or not is_complete or name not in ready or len(ready - {"witness"}) < 2:
             raise Failure("wait has timed out")
 
     def adopt_files(self, name, files, seconds):
@@ -261,7 +269,7 @@ class World:
         if machine.standing == "quarantined":
             machine.files = machine.files if files == "image" else self.reference()
             self.await_checks(name, seconds)
-            machine.standing = "ready"
+            machine.standing, machine.is_new = "ready", False
 
     def probe(self, _name, group, seconds):
         master = self.masters[group]
@@ -281,9 +289,10 @@ class World:
             self.switch_over(name, group, min(set(self.running()) - {target}), force=False)
         self.machines[target].standing = "maintenance"
 
-    def pause(self, name):
-        self.begin_maintenance(name, name)
-        self.machines[name].is_paused = True
+    def pause(self, name, reason):
+        if self.machines[name].standing != "maintenance":
+            self.begin_maintenance(name, name)
+            self.machines[name].pause = reason
 
-    def resume(self, name):
-        self.machines[name].standing, self.machines[name].is_paused = "ready", False
+    def resume(self, name, seconds):
+        self.machines[name].standing, self.machines[name].pause = "ready", None

@@ -36,6 +36,12 @@ class DefaultPass(unittest.TestCase):
         world.roll_out("--yes")
         self.assertEqual(world.targets("configure"), ["witness", "lb-b", "lb-a"])
 
+    def test_a_failover_at_the_prompt_changes_the_order(self):
+        world = World()
+        with mock.patch("builtins.input", lambda _: world.masters.update(web="lb-b") or "yes"):
+            self.assertEqual(world.roll_out(), "")
+        self.assertEqual(world.targets("configure"), ["witness", "lb-a", "lb-b"])
+
     def test_a_new_group_postpones_wait(self):
         world = World()
         world.masters["api"] = "lb-a"
@@ -81,10 +87,15 @@ class Refusals(unittest.TestCase):
         self.assert_refused(world, world.roll_out("--yes"), "Change groups, addresses or the arbiter")
 
     def test_the_maintenance_of_an_operator_is_not_ended(self):
-        world = World()
+        world = with_image("new")
         world.machines["lb-b"].standing = "maintenance"
         for error in (world.roll_out("--yes"), world.replace()):
             self.assert_refused(world, error, "maintenance off lb-b")
+
+    def test_only_a_new_node_is_released_from_quarantine(self):
+        world = World()
+        world.machines["lb-b"].standing = "quarantined"
+        self.assert_refused(world, world.replace(), "not a new node")
 
     def test_a_master_without_an_agent_is_not_replaced(self):
         world = with_image("new")
@@ -114,7 +125,7 @@ class Refusals(unittest.TestCase):
 
     def test_a_running_node_is_not_terminated_while_the_site_fails(self):
         world = with_image("new")
-        world.machines["lb-b"].standing, world.probe_state = "maintenance", "failing"
+        world.machines["lb-b"].standing, world.probe_state = "quarantined", "failing"
         self.assertIn("last good node", world.replace())
         self.assertEqual(world.targets("terminate"), [])
 
@@ -164,8 +175,48 @@ class Replacement(unittest.TestCase):
 
     def test_a_voter_that_fails_during_the_drain_stops_the_replacement(self):
         world = with_image("new")
-        world.begin_maintenance = lambda *_, **__: setattr(world.machines["witness"], "is_running", False)
+        world.events["pause", "lb-b"] = lambda: setattr(world.machines["witness"], "is_running", False)
         self.assertIn("not safe to terminate lb-b", world.replace())
+        self.assertEqual(world.machines["lb-b"].standing, "ready")
+
+    def test_the_old_master_returns_if_the_new_one_fails_during_the_drain(self):
+        for fault in (FAILS_CHECK, FAILS_PROBE):
+            world = with_image("new")
+            world.events["pause", "lb-a"] = lambda world=world, fault=fault: setattr(
+                world.machines["lb-b"], "files", fault
+            )
+            self.assertIn("while lb-a was draining", world.replace())
+            self.assertEqual((world.masters["web"], world.machines["lb-b"].standing), ("lb-a", "maintenance"))
+
+    def test_a_bad_node_that_becomes_master_early_is_deposed(self):
+        world = with_image(FAILS_PROBE)
+        world.events["adopt_files", "lb-b"] = lambda: world.masters.update(web="lb-b")
+        self.assertIn("revert", world.replace())
+        self.assertEqual((world.masters["web"], world.machines["lb-b"].standing), ("lb-a", "maintenance"))
+
+    def test_a_site_that_fails_everywhere_keeps_its_master_and_standby(self):
+        world = World(masters={"web": "lb-b"})
+        world.image, world.probe_state = "new", "failing"
+        self.assertIn("the probe of group web fails", world.replace())
+        self.assertEqual((world.masters["web"], world.targets("pause")), ("lb-b", []))
+
+    def test_a_revert_or_fix_repairs_the_cluster_after_a_kill_at_any_action(self):
+        for layout, (image, repaired) in itertools.product(
+            LAYOUTS, ((FAILS_PROBE, "old"), (FAILS_PROBE, "new"), ("new", "old"))
+        ):
+            complete = with_image(image, layout)
+            complete.replace()
+
+            for count, action in enumerate(complete.history, 1):
+                with self.subTest(layout=layout, image=image, repaired=repaired, count=count, action=action):
+                    world = with_image(image, layout)
+                    world.kill_after = count
+                    self.assertRaises(Killed, world.replace)
+                    world.image = repaired
+                    self.assertEqual(world.replace(), "")
+                    self.assertEqual(
+                        {(entry.image, entry.standing) for entry in world.machines.values()}, {(repaired, "ready")}
+                    )
 
     def test_a_bad_image_spares_the_master_and_a_revert_repairs_the_cluster(self):
         for layout, image in itertools.product(LAYOUTS, (UNBOOTABLE, FAILS_CHECK, FAILS_PROBE)):
@@ -180,7 +231,7 @@ class Replacement(unittest.TestCase):
                 world.image = "old"
                 self.assertEqual(world.replace(), "")
                 self.assertEqual({machine.image for machine in world.machines.values()}, {"old"})
-                self.assertNotIn("lb-a", world.targets("terminate"))
+                self.assertEqual(set(world.targets("terminate")), {"lb-b"})
 
     def test_only_the_files_of_the_image_force_a_switchover(self):
         world = with_image("new")
