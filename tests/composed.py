@@ -17,7 +17,7 @@ RELOAD = f"docker exec {CONTAINER} nginx -s reload"
 SITE = """server {
     listen 80;
     listen 443 ssl;
-    server_name shop.example www.shop.example;
+    server_name shop.example www.shop.example lb-a.example lb-b.example;
     ssl_certificate /tls/shop.crt;
     ssl_certificate_key /tls/shop.key;
     add_header Served-By "$hostname release=1";
@@ -79,7 +79,7 @@ PROJECTS = {
 def issue_certificate(machine: Machine, names: str) -> None:
     machine.shell(
         "mkdir -p /srv/tls; cd /srv/tls; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90"
-        f" -subj /CN=shop -addext subjectAltName={names} -keyout shop.key -out shop.crt"
+        f" -subj /CN=shop -addext subjectAltName={names},DNS:{machine.name}.example -keyout shop.key -out shop.crt"
     )
 
 

@@ -24,7 +24,9 @@ EXAMINATION_SECONDS = 7
 
 
 def status(machine: Machine) -> Any:
-    return json.loads(machine.inside("vipward", "status", "--json"))
+    output = machine.inside("vipward", "status", "--json")
+    require(output.startswith("{"), f"{machine.name} has no status: {output}")
+    return json.loads(output)
 
 
 def response() -> Sample:

@@ -152,7 +152,12 @@ pub(super) async fn watch_certificates(
                     .iter()
                     .flat_map(|group| site::destinations(&config, group, me))
                     .collect();
-                let survey = site::certificates::survey(balancer, &destinations, &checks).await;
+                let mut survey = site::certificates::survey(balancer, &destinations, &checks).await;
+                survey.omit_host(&rustix::system::uname().nodename().to_string_lossy());
+                if let Some(node) = config.nodes.get(me.index()) {
+                    survey.omit_host(&node.name);
+                }
+
                 handler
                     .site_warnings
                     .lock()

@@ -130,9 +130,10 @@ fn chosen_exclusions(settings: &Consistency) -> Patterns {
 
 /// How to compare the first few `paths`, or to accept that they are not compared.
 fn comparison_advice(patterns: &Patterns, files: &Files, paths: &[&PathBuf]) -> String {
-    let (mut additions, mut private) = (Vec::new(), Vec::new());
+    let (mut additions, mut exclusions, mut private) = (Vec::new(), Vec::new(), Vec::new());
     for path in paths.iter().take(MAX_NAMED_FILES) {
         let literal = literal_pattern(path);
+        exclusions.push(toml_string(&exclusion(path)));
         additions.extend((!patterns.includes(path)).then(|| toml_string(&literal)));
         additions.extend(patterns.excludes(path).then(|| toml_string(&format!("!!{literal}"))));
 
@@ -146,8 +147,9 @@ fn comparison_advice(patterns: &Patterns, files: &Files, paths: &[&PathBuf]) -> 
         format!(" and {} to `consistency.digest_only`", private.join(", "))
     };
     format!(
-        "on every node, add {} to `consistency.files`{hashed}, or accept this with \"!PATH\"",
-        additions.join(", ")
+        "on every node, add {} to `consistency.files`{hashed}, or accept this with {}",
+        additions.join(", "),
+        exclusions.join(", ")
     )
 }
 

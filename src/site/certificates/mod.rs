@@ -138,6 +138,13 @@ fn checked(check: &Check, local: &[IpAddr]) -> Option<Checked> {
 }
 
 impl Survey {
+    /// Withholds the results for this node's own host name in any domain. Its clients never arrive at a peer.
+    pub(crate) fn omit_host(&mut self, host: &str) {
+        let first_label = host.split('.').next().unwrap_or_default().to_ascii_lowercase();
+        let starts = ['.', ' '].map(|next| format!("for {first_label}{next}"));
+        self.results.retain(|label, _| !starts.iter().any(|start| label.starts_with(start)));
+    }
+
     /// Reports each certificate of a port once, however many names it has.
     fn add_expiry(&mut self, handshakes: &[Handshake<'_>], checked: &[Checked]) {
         let with_check: BTreeSet<_> = handshakes
@@ -219,5 +226,25 @@ impl Handshake<'_> {
         } else {
             CertificateState::Valid
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_nodes_own_host_name_is_not_compared() {
+        let results = |hosts: &[&str]| -> Handshakes {
+            hosts
+                .iter()
+                .map(|host| (name(Some(*host), 443).into(), CertificateState::Valid))
+                .collect()
+        };
+        let all = results(&["lb-a", "lb-a.example", "lb-api.example", "shop.example"]);
+        let mut survey = Survey { results: all, ..Survey::default() };
+
+        survey.omit_host("LB-A.internal");
+        assert_eq!(survey.results, results(&["lb-api.example", "shop.example"]));
     }
 }
