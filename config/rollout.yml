@@ -82,11 +82,11 @@
           changed_when: rpm_installation.stdout | length > 0
 
     # Ansible's own backups would be beside the files, where the load balancer might include them.
-    # After an interruption, the existing backup has the last files that worked.
+    # After an interruption, the existing backup has the last files that worked, unless they have changed again.
     - name: Save the files
-      ansible.builtin.shell:
-        cmd: umask 077; tar -cPf {{ backup }}.new --ignore-failed-read {{ targets }} -T /dev/null && mv {{ backup }}.new {{ backup }}
-        creates: "{{ backup }}"
+      ansible.builtin.shell: |
+        [ -e {{ backup }} ] && [ -z "$(find {{ targets or backup }} -cnewer {{ backup }})" ] && exit 0
+        umask 077; tar -cPf {{ backup }}.new --ignore-failed-read {{ targets }} -T /dev/null && mv {{ backup }}.new {{ backup }}
       changed_when: false
 
     - name: Change the configuration, and restore it if this node fails
@@ -109,6 +109,9 @@
           ansible.builtin.copy: {src: "{{ item.value }}", dest: "{{ item.key }}", mode: o-w}
           loop: "{{ files | combine(own_file) | dict2items }}"
           register: copies
+        - name: Record the time of the copy
+          ansible.builtin.command: touch {{ backup }}
+          changed_when: false
         - name: Test and reload the load balancer # noqa: command-instead-of-shell
           ansible.builtin.shell: "{{ reload_balancer }}"
           when:
@@ -148,11 +151,11 @@
           changed_when: false
       rescue:
         - name: Restore the files # noqa: command-instead-of-module
-          ansible.builtin.shell: tar -tPf {{ backup }} && rm -f {{ files | map('quote') | join(' ') }} && tar -xPf {{ backup }} && {{ finish }}
+          ansible.builtin.shell: tar -tPf {{ backup }} && rm -f {{ files | map('quote') | join(' ') }} && tar -xPf {{ backup }}
           changed_when: true
         - name: Reload the restored files # noqa: command-instead-of-shell
           ansible.builtin.shell: "{{ item }}"
-          loop: "{{ ([reload_balancer] if files else []) + (['vipward reload'] if own_file else []) }}"
+          loop: "{{ ([reload_balancer] if files else []) + (['vipward reload'] if own_file else []) + [finish] }}"
           changed_when: true
         - name: Stop the rollout
           ansible.builtin.fail: {msg: "The rollout failed on {{ inventory_hostname }}, whose files have been restored."}

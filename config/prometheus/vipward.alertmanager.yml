@@ -31,7 +31,8 @@ inhibit_rules:
   - source_matchers: ['alertname =~ "VipwardDown|VipwardTwoMasters|VipwardNoMaster"']
     target_matchers: ['alertname = "VipwardAtRisk"']
     equal: [job, cluster, group]
-  - source_matchers: ['alertname =~ "VipwardDown|VipwardTwoMasters"']
+  # Two masters fight over the VIP. VipwardDown is no source here, because the alarm may concern a different group.
+  - source_matchers: ['alertname = "VipwardTwoMasters"']
     target_matchers: ['alertname = "VipwardPageAlarm"']
     equal: [job, cluster]
   - source_matchers: ['alertname = "VipwardUnwatched"']

@@ -236,14 +236,18 @@ def interrupted_reload(operator: Operator, path: str, text: str) -> None:
     require(set(operator.cluster.shell(standby, "pgrep nginx").split()) - workers, "nginx was not reloaded")
 
 
-def interrupted_mistake(operator: Operator) -> None:
+def interrupted_mistake(operator: Operator, manual_fix: str = "") -> None:
     _, standby = operator.cluster.settle()
     before = operator.cluster.shell(standby, f"cat {SITE}")
     files = {SITE: operator.write("site", "mistake;\n")}
     interrupt(operator, standby, files)
+    if manual_fix:
+        for name in BALANCERS:
+            operator.cluster.shell(name, f"printf '{manual_fix}' >{SITE}; systemctl reload nginx")
 
     operator.roll_out({"balancer_files": files}, succeeds=False)
-    require(operator.cluster.shell(standby, f"cat {SITE}") == before, "the last working site was not restored")
+    restored = operator.cluster.shell(standby, f"cat {SITE}")
+    require(restored == (manual_fix or before), "the last working site was not restored")
 
 
 def newer_package(operator: Operator) -> None:
@@ -284,6 +288,9 @@ TESTS: dict[str, Callable[[Operator], None]] = {
         operator, SITE, WORKING_SITE + "server { listen 127.0.0.1:8081; }\n"
     ),
     "a second run restores the site from before an interrupted mistake": interrupted_mistake,
+    "an interrupted run's backup does not undo a later manual change": lambda operator: interrupted_mistake(
+        operator, WORKING_SITE.replace("8080", "8082")
+    ),
     "vipward.toml is rolled out, unless it is invalid": own_configuration,
     "unchanged files and --check reload nothing": no_change,
     "a package is upgraded without a page": newer_package,

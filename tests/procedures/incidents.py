@@ -170,9 +170,10 @@ def route_alerts(image: str) -> None:
         wait("the outage's page", lambda: monitor.paged() == ["VipwardAtRisk", "VipwardDown"])
         require(monitor.pages[0]["groupKey"] != monitor.pages[1]["groupKey"], "the outage shares a lesser page's group")
         require(fire("worsening", "AtRisk", group="api") == {"AtRisk"}, "an outage hides a different group's risk")
+        require("PageAlarm" in fire("worsening", "PageAlarm"), "an outage hides an unrelated alarm")
 
         for cause, *symptoms in (
-            ("Down", "NoMaster", "AtRisk", "PageAlarm"),
+            ("Down", "NoMaster", "AtRisk"),
             ("TwoMasters", "AtRisk", "PageAlarm"),
             ("NoMaster", "AtRisk"),
             ("Unwatched", "Silent"),
