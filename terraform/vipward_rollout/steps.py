@@ -125,10 +125,11 @@ class Rollout:
                 self.pause(standby, "witness")
         elif seen.peers_that_reach(node):
             is_master = decisions.mastered_groups(self.cluster, seen, node)
-            if is_master or not decisions.problem(self.nodes.observe([node]), node):
+            own = self.nodes.observe([node])
+            if is_master or not decisions.problem(own, node):
                 self.promote_successors(node, seen)
                 self.pause(node, "replacement")
-            else:
+            elif not decisions.in_maintenance(own):
                 self.pause(node, "fault")
             self.drain(node)
 

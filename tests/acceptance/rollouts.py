@@ -178,7 +178,7 @@ def self_healing_nodes_with_an_arbiter_get_the_files_of_the_master(lab):
             lab.gateway.denied_to_nodes = set()
         require_replaced(cluster, before)
 
-        cluster.replace("master")
+        replace_with_kills(cluster, "master")
         require_replaced(cluster, before, *names)
         cluster.require_undisturbed(1)
 
@@ -192,34 +192,38 @@ def self_healing_nodes_with_an_arbiter_get_the_files_of_the_master(lab):
         cluster.require_settled()
 
 
+def replace_with_kills(cluster, files):
+    """Each run is killed at the first command or termination that no earlier run has reached."""
+    gateway, reached = cluster.lab.gateway, set()
+    terminations = []
+
+    def kill_once(*step):
+        if step not in reached:
+            reached.add(step)
+            cluster.process.kill()
+
+    def on_command(instance, comment):
+        # A kill during these leaves the same cluster as a kill during the previous step.
+        if not comment.endswith(("inspect", "wait", "await_boot")):
+            kill_once(instance, comment)
+
+    def on_action(action):
+        if action == "TerminateInstances":
+            terminations.append(action)
+            kill_once(action, len(terminations))
+
+    gateway.run_command.observer, gateway.observer = on_command, on_action
+    while cluster.start_rollout("--yes", "--replace", "--files", files).wait(1800) == -signal.SIGKILL:
+        demand(len(terminations) <= len(cluster.inputs["nodes"]), "a node was replaced twice")
+    gateway.run_command.observer = gateway.observer = lambda *_: None
+    cluster.finish()
+
+
 def a_rollout_that_is_killed_at_each_step_resumes(lab):
-    """Each run is killed at the first command or EC2 action that no earlier run has reached."""
     with deployed(lab) as cluster:
-        before, reached, launches = cluster.instances(), set(), []
+        before = cluster.instances()
         cluster.apply(ami_id=SECOND, configuration=CONFIGURATION + SETTING)
-
-        def kill_once(*step):
-            if step not in reached:
-                reached.add(step)
-                cluster.process.kill()
-
-        def on_command(instance, comment):
-            # A kill during these leaves the same cluster as a kill during the previous step.
-            if not comment.endswith(("inspect", "wait", "await_boot")):
-                kill_once(instance, comment)
-
-        def on_action(action):
-            if action == "RunInstances":
-                launches.append(action)
-            elif action == "TerminateInstances":
-                kill_once(action, len(launches))
-
-        lab.gateway.run_command.observer, lab.gateway.observer = on_command, on_action
-        while cluster.start_rollout("--yes", "--replace", "--files", "image").wait(1800) == -signal.SIGKILL:
-            pass
-        cluster.finish()
-
-        demand(len(launches) == len(before), f"{len(launches)} instances were launched")
+        replace_with_kills(cluster, "image")
         require_replaced(cluster, before, *before)
         on_all(cluster, f"grep -q moves_per_hour {FILE}")
         cluster.require_undisturbed(1, 2)

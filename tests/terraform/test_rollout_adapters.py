@@ -119,6 +119,21 @@ class NodeScript(unittest.TestCase):
             node.respond("adopt_files", {"files": "image", "seconds": 5})
             self.assertEqual("vipward admit lb-b" in self.commands, age == 0)
 
+    def test_only_the_maintenance_of_the_rollout_is_ended(self):
+        for standing, is_ended in (("maintenance", False), ("ready", True)):
+            self.documents["status"] = {"standing": standing}
+            node.pause("witness")
+            node.resume(5)
+            self.assertEqual("vipward maintenance off" in self.commands, is_ended)
+            self.assertFalse(node.PAUSED.exists())
+
+    def test_an_old_master_that_returns_quarantined_is_admitted(self):
+        node.PAUSED.write_text("replacement")
+        statuses = [{"node": "lb-a", "standing": name} for name in ("joining", "quarantined", "probation", "ready")]
+        with mock.patch.object(node, "daemon_status", side_effect=statuses):
+            node.resume(5)
+        self.assertEqual(self.commands, ["vipward maintenance off", "vipward admit lb-a"])
+
     def test_only_new_requests_pass_the_probe(self):
         group = {"name": "web", "master": "lb-b", "probe": {"state": "passing", "reason": None}}
         self.documents = {"check": {"admin": {"socket": ""}}, "status": {"standing": "ready", "groups": [group]}}
