@@ -460,7 +460,7 @@ fn config_text(
     ids: &CloudIds,
 ) -> String {
     let CloudIds { endpoint, region, machines: [lb_a, lb_b] } = ids;
-    let directory = directory.display();
+    let directory = directory.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
     let name = HOST_NAMES.get(host).copied().unwrap_or_default();
     let [a, b, witness] = [0, 1, 2].map(|host| plan.at(host, LINK_PORT));
 

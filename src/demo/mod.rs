@@ -26,6 +26,7 @@ use std::time::Duration;
 use anyhow::Context;
 use lab::{HOST_NAMES, Lab, LabSettings};
 use rejoin::Difference;
+use tokio::signal::unix::{SignalKind, signal};
 use trial::{Fault, Trial};
 use vipward_sim_cloud::{Faults, Profile};
 
@@ -106,6 +107,15 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
         return keep::run(program, args.cloud, args.resources.as_deref()).await.map(|()| true);
     }
 
+    // Dropping the lab ends its processes, and removes its directory.
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;
+    tokio::select! {
+        result = demonstrate(&args, program) => result,
+        _ = interrupt.recv() => anyhow::bail!("the demo was interrupted"),
+    }
+}
+
+async fn demonstrate(args: &DemoArgs, program: PathBuf) -> anyhow::Result<bool> {
     let (fault, difference) = match args.fault {
         None if !args.json => (Fault::Crash, Some(Difference::WebConfig)),
         None | Some(FaultArg::Crash) => (Fault::Crash, None),

@@ -1,9 +1,10 @@
 //! The demo's text output, JSON document and exit codes.
 
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::earlier::missing;
-use crate::fixture::vipward;
+use crate::fixture::{Process, vipward, wait_until};
 
 fn demo(fault: &str, cloud: &str) -> Value {
     let ran = vipward(["demo", "--fault", fault, "--cloud", cloud, "--json"]).exits(0);
@@ -80,6 +81,25 @@ fn rejoin() {
     says("diff", "+    \"moves_per_hour\": 1000");
     assert!(rejoin["ready_ms"].as_f64().unwrap() > 2_000.0, "no probation: {rejoin:#}");
     assert_eq!((&rejoin["lost"], &rejoin["calls"]), (&0.into(), &0.into()), "{rejoin:#}");
+}
+
+#[test]
+fn an_interrupted_demo_leaves_no_files_in_an_oddly_named_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let directory = root.path().join("a \"b\" \\é");
+    std::fs::create_dir(&directory).unwrap();
+    let entries = || std::fs::read_dir(&directory).unwrap().flatten();
+
+    let environment = [("TMPDIR", directory.to_str().unwrap())];
+    let mut demo =
+        Process::start_in(root.path(), ["demo"], &environment, &root.path().join("demo.log"));
+    wait_until("a daemon is running", || {
+        entries().any(|entry| entry.path().join("lb-a/admin.sock").exists())
+    });
+
+    demo.signal(Signal::INT);
+    demo.wait_end();
+    assert_eq!(entries().count(), 0);
 }
 
 #[test]
