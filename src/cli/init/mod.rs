@@ -109,12 +109,10 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     let host = HostFacts::read(&target, !missing.is_empty());
     questions::complete(&mut cluster, &host, &mut io::stdin().lock(), &mut io::stderr())
         .map_err(Failure::Usage)?;
-    if cluster.lacks_client_subnets() {
-        print::err(
-            "warning: without --client-subnets, clients inside the VPC are not served, because the real servers' \
-             replies to them bypass the director (docs/lvs.md, NAT)",
-        );
-    }
+    let subnets_warning = cluster.lacks_client_subnets().then_some(
+        "without --client-subnets, clients inside the VPC are not served, because the real servers' replies to them \
+         bypass the director (docs/lvs.md, NAT)",
+    );
 
     let interfaces = look_up(&cluster)?;
     let mut plan = Plan::new(cluster, &interfaces).map_err(Failure::Usage)?;
@@ -140,6 +138,7 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     let mut installation = target.install(&token, policy)?;
     installation.warnings.retain(|it| !plan.service.warnings.contains(it));
     installation.warnings.append(&mut plan.service.warnings);
+    installation.warnings.extend(subnets_warning.map(str::to_owned));
 
     // Redirected output often ends in a log, which must not contain the key.
     let token = (io::stdout().is_terminal() && !json).then(|| token.encode());

@@ -106,10 +106,11 @@ pub(super) fn join(
             "Paste the join token above. It contains the cluster key, so keep it secret.".to_owned()
         }
         (false, None) => {
-            "It reads the output of `sudo vipward init --print-token` from stdin.".to_owned()
+            "That command reads the output of `sudo vipward init --print-token` from stdin."
+                .to_owned()
         }
         (false, Some(directory)) => format!(
-            "It reads the output of `vipward init --print-token --dir {}` from stdin.",
+            "That command reads the output of `vipward init --print-token --dir {}` from stdin.",
             shell_word(&directory.to_string_lossy())
         ),
     };
