@@ -215,6 +215,7 @@ enum Command {
     /// The same applies to comparative checks, and the probe's request must pass on the local load balancer.
     /// A failing VIP probe, failing claims, a refused reload or a running drill also keeps the command waiting.
     /// So does a change to a file that the load balancer reads at a reload, until a reload succeeds.
+    /// The master must reach the cloud API and have no stalled workers, and traffic must have left any former master.
     /// Configuration drift is accepted. On timeout, the exit code is 1, or 3 if the daemon is unreachable.
     Wait {
         /// Fail after this duration, and show the unmet conditions. `0s` checks once.
