@@ -40,6 +40,8 @@ fn narrower(path: &str, old: &Value, new: &Value, faults: &mut Vec<String>) {
 
         match word.as_str() {
             "$schema" | "title" | "description" | "required" => {}
+            // EXEMPTION: The kind `socket` may become `admin-listen`. Reason: That kind accepts every socket address.
+            "x-kind" if before == "socket" && after == "admin-listen" => {}
             "properties" => {
                 for (key, before) in before.as_object().into_iter().flatten() {
                     match after.get(key) {
