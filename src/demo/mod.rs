@@ -30,13 +30,15 @@ use tokio::signal::unix::{SignalKind, signal};
 use trial::{Fault, Trial};
 use vipward_sim_cloud::{Faults, Profile};
 
+const FAULT_HELP: &str = "The fault to inject into the master. Without this option and --json, the master then \
+    returns with an outdated web server configuration [default: crash]";
+
 /// What `vipward demo` is asked for.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct DemoArgs {
-    /// The fault to inject into the master. Default: a crash, after which the master returns with an outdated web
-    /// server configuration; with --json, only the crash.
-    #[arg(long, value_enum)]
+    // A `default_value` would hide whether the option was given.
+    #[arg(long, value_enum, help = FAULT_HELP)]
     fault: Option<FaultArg>,
     /// The speed of the simulated cloud.
     #[arg(long, value_enum, default_value = "realistic")]
