@@ -124,7 +124,7 @@ fn the_plain_demo_shows_a_failover_a_quarantine_and_a_rejoin_on_one_screen() {
         "`seamless`",
         "keepalived",
         "is quarantined",
-        ": web.conf",
+        ":web.conf",
         "-add_header Cache-Control max-age=3600;",
         "+add_header Cache-Control no-store;",
         "is ready",
