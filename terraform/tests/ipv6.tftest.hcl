@@ -220,7 +220,7 @@ run "one_ipv6_address_in_two_spellings" {
 run "a_type_must_support_the_existing_ipv6_addresses" {
   command = plan
   variables {
-    groups = { web = { priority = { lb-a = 200, lb-b = 100 } } }
+    groups = { web = { priority = { lb-a = 200, lb-b = 150, lb-c = 100 } } }
   }
   override_data {
     target = data.aws_ec2_instance_type.node
