@@ -151,10 +151,6 @@ locals {
   sharers    = { for name, addresses in local.held : name => distinct(flatten([for address in addresses : address.holders])) }
 
   interface_arns = { for name, node in local.nodes : name => "${local.arn_prefix}:ec2:${local.arn_suffix}:network-interface/${node.interface_id}" }
-  instance_arns = merge(
-    { for name, instance in aws_instance.node : name => instance.arn },
-    { for name, instance in data.aws_instance.existing : name => instance.arn },
-  )
 }
 
 data "aws_iam_policy_document" "daemon" {
@@ -189,13 +185,13 @@ data "aws_iam_policy_document" "daemon" {
       resources = concat(
         [for key, address in local.held[each.key] : local.allocations[key].arn if address.kind == "elastic-ip"],
         [for name in local.sharers[each.key] : local.interface_arns[name]],
-        [for name in local.sharers[each.key] : local.instance_arns[name] if contains(keys(local.instance_arns), name)],
+        [for name, instance in data.aws_instance.existing : instance.arn if contains(local.sharers[each.key], name)],
       )
     }
   }
-  # A machine that EC2 has yet to make has no name.
+  # The module's own instances are selected by tag, so that a replacement has its permissions before it boots.
   dynamic "statement" {
-    for_each = contains(each.value, "elastic-ip") && length(setintersection(var.self_healing, local.sharers[each.key])) > 0 ? [1] : []
+    for_each = contains(each.value, "elastic-ip") && length(setintersection(keys(var.nodes), local.sharers[each.key])) > 0 ? [1] : []
     content {
       sid       = "MoveThemToNewMachines"
       actions   = ["ec2:AssociateAddress", "ec2:DisassociateAddress"]
@@ -203,7 +199,7 @@ data "aws_iam_policy_document" "daemon" {
       condition {
         test     = "StringEquals"
         variable = "aws:ResourceTag/vipward:cluster"
-        values   = [local.cluster]
+        values   = [local.tags["vipward:cluster"]]
       }
     }
   }

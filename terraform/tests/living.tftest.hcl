@@ -141,6 +141,32 @@ override_resource {
 run "cluster" {
 }
 
+# A policy that names the instance can change only after the launch, so the new node would start without permission.
+run "replaced_instance" {
+  command = plan
+  plan_options {
+    replace = [aws_instance.node["lb-a"]]
+  }
+  assert {
+    condition     = alltrue([for name in ["lb-a", "lb-b"] : strcontains(aws_iam_role_policy.daemon[name].policy, ":instance/*")])
+    error_message = "The policy does not cover a future instance."
+  }
+}
+
+run "overridden_cluster_tag" {
+  command = plan
+  variables {
+    tags = { "vipward:cluster" = "other" }
+  }
+  assert {
+    condition = [
+      for statement in jsondecode(aws_iam_role_policy.daemon["lb-a"].policy).Statement : statement.Condition.StringEquals["aws:ResourceTag/vipward:cluster"]
+      if strcontains(jsonencode(statement.Resource), ":instance/")
+    ] == [aws_instance.node["lb-a"].tags["vipward:cluster"]]
+    error_message = "The policy does not select exactly the instances with the nodes' tag."
+  }
+}
+
 run "swapped_subnets" {
   command = plan
   variables {

@@ -135,9 +135,8 @@ def require_same_arbiter(cluster: Cluster, seen: Observation) -> None:
 
 
 def follows_instance(cluster: Cluster, change: Change) -> bool:
-    """Whether the change updates one of the module's resources that name an instance."""
-    resources = ("aws_iam_role_policy.daemon", "aws_cloudwatch_metric_alarm.status")
-    addresses = {cluster.address(resource, name) for resource in resources for name in cluster.nodes}
+    """Whether the change updates a status alarm, which names its node's instance."""
+    addresses = {cluster.address("aws_cloudwatch_metric_alarm.status", name) for name in cluster.nodes}
     return change.address in addresses and change.actions == ("update",)
 
 

@@ -67,7 +67,7 @@ class World:
         self.image, self.numbers = "old", itertools.count()
         self.machines = {name: self.new_machine() for name in names}
         self.arbiter_problem, self.probe_state = None, None
-        self.other_changes, self.has_stale_policy, self.untracked = [], False, set()
+        self.other_changes, self.has_stale_alarm, self.untracked = [], False, set()
 
         self.history, self.served = [], {"old"}
         self.kill_after = None
@@ -102,7 +102,7 @@ class World:
 
     def summary(self):
         machines = {name: vars(machine) | {"id": None, "connections": 0} for name, machine in self.machines.items()}
-        return machines, self.masters, self.has_stale_policy, sorted(self.targets("launch"))
+        return machines, self.masters, self.has_stale_alarm, sorted(self.targets("launch"))
 
     # --- Terraform --------------------------------------------------------------------------------
 
@@ -137,8 +137,8 @@ class World:
                 self.planned[name] = ["delete", "create"]
 
         changes = [(f'aws_instance.node["{name}"]', actions) for name, actions in self.planned.items()]
-        if changes or self.has_stale_policy:
-            changes.append(('aws_iam_role_policy.daemon["lb-a"]', ["update"]))
+        if changes or self.has_stale_alarm:
+            changes.append(('aws_cloudwatch_metric_alarm.status["lb-a"]', ["update"]))
         entries = [
             {"address": f"{MODULE}.{address}", "type": address.split(".")[0], "change": {"actions": actions}}
             | {"module_address": MODULE, "mode": "managed"}
@@ -148,11 +148,11 @@ class World:
 
     def apply(self):
         for name, actions in self.planned.items():
-            self.has_stale_policy = True
+            self.has_stale_alarm = True
             if "delete" in actions:
                 self.terminate(self.machines[name].id)
             self.launch(name)
-        self.has_stale_policy = False
+        self.has_stale_alarm = False
         self.record("apply", None)
 
     # --- EC2 --------------------------------------------------------------------------------------
@@ -259,7 +259,7 @@ class World:
     def wait(self, name, seconds):
         self.await_checks(name, seconds)
         ready = {peer for peer in self.running() if self.machines[peer].standing == "ready"}
-        is_complete = len(self.running()) == len(self.names) and not self.has_stale_policy
+        is_complete = len(self.running()) == len(self.names) and not self.has_stale_alarm
         is_down = any(self.machines[master].files == FAILS_PROBE for master in self.masters.values())
         if is_down or not is_complete or name not in ready or len(ready - {"witness"}) < 2:
             raise Failure("wait has timed out")

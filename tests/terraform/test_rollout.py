@@ -75,7 +75,7 @@ class Refusals(unittest.TestCase):
 
     def test_nothing_changes_without_consent(self):
         world = with_image("new")
-        world.has_stale_policy = True
+        world.has_stale_alarm = True
         self.assertEqual(world.roll_out("--replace", "--files", "image", "--dry-run", "--yes"), "")
         for answer, text in ((["no"], "cancelled"), ([""], "cancelled"), (EOFError, "--yes")):
             with mock.patch("builtins.input", side_effect=answer):
