@@ -111,6 +111,15 @@ class PropertyTests(unittest.TestCase):
             cause = healthy(layout, ("freeze_balancer", "lb-a", 20, END))
             self.assert_violates(replace(failover(layout, outage), plan=cause.plan, periods=cause.periods), *violated)
 
+    def test_a_hang_counts_only_connections_that_were_opened_during_it(self) -> None:
+        layout = replace(CLOUD, seamless=True)
+        cause = healthy(layout, ("freeze_balancer", "lb-a", 20, END))
+        for setup_seconds, violated in [(0.5, []), (0.01, ["stall"])]:
+            history = replace(failover(layout, 0.35), plan=cause.plan, periods=cause.periods)
+            history.requests["web", 80].append(Sample(20.15, 22, "", HUNG, setup_seconds=setup_seconds))
+            history.requests["web", 80].sort()
+            self.assert_violates(history, *violated)
+
     def test_detection_must_not_be_three_times_slower(self) -> None:
         self.assert_violates(failover(LAN, 0.6))
         self.assert_violates(failover(LAN, 1.6), "outage")

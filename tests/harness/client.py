@@ -52,6 +52,11 @@ class Sample:
     setup_seconds: float = 0.0
 
     @property
+    def opened(self) -> float:
+        """When the client began to connect."""
+        return self.sent - self.setup_seconds
+
+    @property
     def is_prompt(self) -> bool:
         return bool(self.server) and not self.is_delayed
 

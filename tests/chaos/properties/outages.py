@@ -30,7 +30,7 @@ def without_handovers(samples: list[Sample]) -> list[Sample]:
             # On a busy machine, several established connections can be open at once.
             omitted.update(it for it in samples if it.is_cut and it.sent < first.sent <= it.ended + UNCERTAINTY_SECONDS)
 
-            between = [sample for sample in samples if last.sent < sample.sent < first.sent + sample.setup_seconds]
+            between = [sample for sample in samples if last.sent < sample.sent and sample.opened < first.sent]
             lost = [sample for sample in between if sample not in omitted]
             omitted.update(lost if len(lost) == 1 else [])
 
@@ -144,6 +144,8 @@ def bridge_refuses_nothing(history: History, situations: Situations) -> Iterator
             yield Finding("bridge")
 
 
+# EXEMPTION: `stall`. A connection that was opened before the hang may fail, even if its TLS handshake delays its
+# request until the hang. Reason: The bridge cannot move a connection that the hung load balancer has already accepted.
 def stall_is_bridged(history: History) -> Iterator[Finding]:
     """Judges a hang that is the first step, until the next step begins."""
     layout = history.plan.layout
@@ -158,7 +160,7 @@ def stall_is_bridged(history: History) -> Iterator[Finding]:
 
     for (group, port), samples in history.requests.items():
         if layout.first_owners[group] == hang.step.node and until > hang.applied:
-            failed = sum(hang.applied < sample.sent < until and not sample.is_prompt for sample in samples)
+            failed = sum(hang.applied < sample.opened < until and not sample.is_prompt for sample in samples)
             violation = f"{failed} requests to {group}:{port} failed during a hang, but at most {allowed} may"
             yield Finding("stall", violation if failed > allowed else "")
 
