@@ -68,7 +68,7 @@ locals {
   region     = data.aws_region.current.id
   arn_prefix = "arn:${data.aws_partition.current.partition}"
   arn_suffix = "${local.region}:${data.aws_caller_identity.current.account_id}"
-  tags       = merge({ "vipward:cluster" = local.cluster }, var.tags)
+  tags       = merge(var.tags, { "vipward:cluster" = local.cluster })
 
   roles = merge(
     { for name, node in var.nodes : name => node.role },

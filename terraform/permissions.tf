@@ -199,7 +199,7 @@ data "aws_iam_policy_document" "daemon" {
       condition {
         test     = "StringEquals"
         variable = "aws:ResourceTag/vipward:cluster"
-        values   = [local.tags["vipward:cluster"]]
+        values   = [local.cluster]
       }
     }
   }

@@ -376,7 +376,7 @@ variable "permissions_boundary" {
 }
 
 variable "tags" {
-  description = "Tags for all resources that the module creates."
+  description = "Tags for all resources that the module creates. They cannot override `vipward:cluster`, which is the cluster's original name."
   type        = map(string)
   default     = {}
 }

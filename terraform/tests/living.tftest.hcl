@@ -153,17 +153,22 @@ run "replaced_instance" {
   }
 }
 
+# The policy and the guard against terminating two nodes both find the instances by this tag.
 run "overridden_cluster_tag" {
   command = plan
   variables {
-    tags = { "vipward:cluster" = "other" }
+    tags = { "vipward:cluster" = "other", team = "shop" }
+  }
+  assert {
+    condition     = aws_instance.node["lb-a"].tags["vipward:cluster"] == "web" && aws_instance.node["lb-a"].tags["team"] == "shop"
+    error_message = "The instance does not have the cluster's tag and the user's other tags."
   }
   assert {
     condition = [
       for statement in jsondecode(aws_iam_role_policy.daemon["lb-a"].policy).Statement : statement.Condition.StringEquals["aws:ResourceTag/vipward:cluster"]
       if strcontains(jsonencode(statement.Resource), ":instance/")
-    ] == [aws_instance.node["lb-a"].tags["vipward:cluster"]]
-    error_message = "The policy does not select exactly the instances with the nodes' tag."
+    ] == ["web"]
+    error_message = "The policy does not select exactly the cluster's instances."
   }
 }
 
