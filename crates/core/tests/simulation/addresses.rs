@@ -167,7 +167,7 @@ impl World {
             (config.scanned, config.repair) = (false, Repair::Off);
             self.hosts[node].config = trimmed(&self.file_with(node, Layout::FIRST), None);
         }
-        self.cloud = Cloud::default();
+        self.cloud = Cloud::with_shared_addresses();
         for group in 0..self.plan.groups() {
             for address in 0..ADDRESSES {
                 self.take(group, address, None);

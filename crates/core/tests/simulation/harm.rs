@@ -27,7 +27,7 @@ pub(crate) fn failed_group(output: &Output) -> Option<usize> {
 impl World {
     /// The machine that receives a cloud VIP's traffic and answers it.
     pub(crate) fn cloud_server(&self, (group, address): VipIndex) -> Option<usize> {
-        let Some(Owner::Node(node)) = self.cloud.addresses[group][address].receiver(self.now)
+        let Some(Owner::Node(node)) = self.cloud.addresses(group)[address].receiver(self.now)
         else {
             return None;
         };
@@ -57,7 +57,7 @@ impl World {
         if is_override || self.cloud_server(place) != Some(node) {
             return;
         }
-        let (state, mix) = (&self.cloud.addresses[group][address], &self.plan.mix.cloud);
+        let (state, mix) = (&self.cloud.addresses(group)[address], &self.plan.mix.cloud);
         // For this long after the VIP has arrived, the node may act on cloud reads that show the previous owner.
         let stale_for = mix.stale_most + 2 * mix.latency.1 + nanos(config.propagation_delay);
         // The VIP may seem to be elsewhere if cloud reads are stale, or if an earlier process made the claim.

@@ -111,7 +111,7 @@ impl World {
         watch.stop_timed_out = self.now - watch.at >= nanos(STOP_TIMEOUT) * 95 / 100;
         let Some(watch) = self.stage.watch.as_ref().filter(|it| !it.stop_timed_out) else { return };
         let receives = |group: &usize| {
-            let mut addresses = self.cloud.addresses[*group].iter();
+            let mut addresses = self.cloud.addresses(*group).iter();
             self.has_successor(watch, *group)
                 && !self.plan.is_announced(*group)
                 && addresses.any(|it| it.receiver(self.now) == Some(Owner::Node(node)))

@@ -88,12 +88,12 @@ impl World {
             FaultClass::TakenVip => places.any(|(group, address)| {
                 self.master_of(group).is_some_and(|master| {
                     self.observer.owns(master, group, address)
-                        && self.cloud.addresses[group][address].owner() != Some(Owner::Node(master))
+                        && self.cloud.addresses(group)[address].owner() != Some(Owner::Node(master))
                 })
             }),
             FaultClass::RetakenIpv6 => places.any(|(group, address)| {
                 self.plan.kind(group, address) == vipward_core::AddressKind::SecondaryIpv6
-                    && self.cloud.addresses[group][address].owner() == Some(Owner::Outside)
+                    && self.cloud.addresses(group)[address].owner() == Some(Owner::Outside)
             }),
             FaultClass::FailedAttempt => nodes.any(|node| {
                 self.remembers_failure(node)
@@ -110,7 +110,7 @@ impl World {
                 let minute_ago = self.now.saturating_sub(MINUTE);
                 self.observer.elections.iter().any(is_damped)
                     || places.any(|(group, address)| {
-                        let address = &self.cloud.addresses[group][address];
+                        let address = &self.cloud.addresses(group)[address];
                         let budget = config.repairs as usize;
                         // Count recent reclaims too. The per-minute limit can delay reclaiming a VIP until long after
                         // the master lost it.

@@ -462,7 +462,7 @@ impl World {
                 continue;
             }
             for address in 0..self.plan.addresses(group) {
-                let owner = self.cloud.addresses[group][address].owner();
+                let owner = self.cloud.addresses(group)[address].owner();
                 if owner != Some(Owner::Node(master)) {
                     let what = || format!("address {group}.{address} moved to {owner:?}");
                     self.observer.violate("I6", what);

@@ -157,7 +157,7 @@ impl World {
     fn has_lost_vip(&self, node: usize, group: usize) -> bool {
         let host = &self.hosts[node];
         let bound = self.detection_bound() + self.propagation_bound();
-        let addresses = &self.cloud.addresses[group][..self.plan.addresses(group)];
+        let addresses = &self.cloud.addresses(group)[..self.plan.addresses(group)];
         !self.plan.is_announced(group)
             && addresses.iter().any(|address| {
                 let since = address.changed_at().max(host.changed_at).max(host.call_failed_at);
