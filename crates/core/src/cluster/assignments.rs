@@ -309,7 +309,8 @@ impl Shared {
 
         // Activate no VIP during a membership change, because a load balancer that was never asked to confirm the VIP
         // could still be elected.
-        let asks_all = self.members.settled_voters().is_some() && !self.may_have_removed_master();
+        let knows_members = self.members.settled_voters().is_some();
+        let asks_all = knows_members && !self.may_have_removed_master();
         let may_activate = asks_all && self.is_reference_current();
 
         let mut changed = false;
@@ -323,7 +324,9 @@ impl Shared {
 
             let confirmed = may_activate && self.awaited_for(&question).is_empty();
             if question.presumed {
-                if self.other_balancers().any(|node| !question.replies.contains_key(&node)) {
+                // Until this node has joined, its file may omit a load balancer that it must still ask.
+                let has_replied = |node: NodeId| question.replies.contains_key(&node);
+                if !(knows_members && self.other_balancers().all(has_replied)) {
                     self.assignments.questions.push(question);
                 }
             } else if confirmed {

@@ -348,6 +348,21 @@ fn wiped_node_does_not_use_vip_that_peer_has_in_different_group() {
     assert_eq!(net.node_status(B).pending, [waiting(API, Some(EIP), A)]);
 }
 
+#[test]
+fn new_node_checks_its_vips_with_load_balancer_that_its_first_config_omitted() {
+    let mut net = settled([A, B, W].map(in_web));
+    net.kill(B);
+    net.lose_disk(B);
+    net.set_config(B, with(in_api(B), |config| config.nodes[A.index()].gone = true));
+    net.start(B);
+    net.run(SETTLE);
+    assert_eq!(net.membership(B), None);
+
+    reload(&mut net, B, in_api(B));
+    assert!(net.membership(B).is_some());
+    assert_eq!(net.node_status(B).pending, [waiting(API, Some(EIP), A)]);
+}
+
 /// The two configurations that move the address `x` between groups: the first removes it from `from`, and the second
 /// adds it to the other group. Each has its own digest.
 fn move_steps(base: Config, from: GroupId) -> [Config; 2] {
