@@ -73,13 +73,16 @@ impl World {
         self.trace_status();
         self.set_check(node, FATAL, true);
 
-        let interrupted = self.observe_interruptions(|world| world.plan.heartbeat);
+        let interrupted =
+            self.observe_vips(|world| world.plan.heartbeat, |world, vip| !world.is_served(vip));
         if interrupted.is_empty() {
             return;
         }
 
         // A failback that is due anyway interrupts an announced VIP too briefly for periodic samples to be sure to see it.
-        let unrelated = control.observe_interruptions(Self::time_to_next_event);
+        let unrelated = control.observe_vips(Self::time_to_next_event, |world, vip| {
+            !world.is_served(vip) || world.is_released_by_peer(vip, node)
+        });
         if let Some(vip) = interrupted.difference(&unrelated).next() {
             self.observer.violate("I11", || {
                 format!("{} was safe to stop, but that interrupted {vip:?}", letter(node))
@@ -87,19 +90,34 @@ impl World {
         }
     }
 
+    /// Whether the cloud has unassigned a VIP whose traffic still reaches a machine other than `node`.
+    ///
+    /// EXEMPTION: I11. An interruption is not attributed to the stop if, without the stop, a fenced move would also
+    /// have released the VIP from a different machine. Reason: Whether clients see the gap between the release and the
+    /// claim depends on the cloud's random delays, which differ between the two runs.
+    fn is_released_by_peer(&self, vip: VipIndex, node: usize) -> bool {
+        let (group, address) = vip;
+        self.cloud.addresses(group)[address].owner().is_none()
+            && self.cloud_server(vip).is_some_and(|server| server != node)
+    }
+
     fn time_to_next_event(&self) -> Nanos {
         self.queue.next_time().map_or(self.plan.heartbeat, |at| at.saturating_sub(self.now).max(1))
     }
 
-    /// Runs for four lease periods, and returns the VIPs that were not served in one of the samples, `interval` apart.
-    fn observe_interruptions(&mut self, interval: fn(&Self) -> Nanos) -> BTreeSet<VipIndex> {
+    /// Runs for four lease periods, and returns the VIPs that were interrupted in one of the samples, `interval` apart.
+    fn observe_vips(
+        &mut self,
+        interval: fn(&Self) -> Nanos,
+        is_interrupted: impl Fn(&Self, VipIndex) -> bool,
+    ) -> BTreeSet<VipIndex> {
         let mut interrupted = BTreeSet::new();
         let end = self.now + 4 * self.plan.longest_lease;
 
         while self.now < end && self.observer.violation.is_none() {
             for group in 0..self.plan.groups() {
                 let vips = (0..self.plan.addresses(group)).map(|address| (group, address));
-                interrupted.extend(vips.filter(|vip| !self.is_served(*vip)));
+                interrupted.extend(vips.filter(|vip| is_interrupted(self, *vip)));
             }
             self.run_for(interval(self));
         }
