@@ -625,3 +625,15 @@ fn voter_list_is_not_written_while_previous_write_is_pending() {
     let out = rig.input(Input::Persisted(Box::new(ordered)));
     assert_eq!(written(&out).last().unwrap().as_ref().unwrap().voters, config(A).voters());
 }
+
+#[test]
+fn node_accepts_switchover_from_master_that_it_did_not_list_when_it_learned_of_election() {
+    let mut rig = standby_node();
+    let elected = Some(Elected { term: Term(900), node: NodeId::UNLISTED });
+    rig.beat(W, Beat { elected, ..Beat::idle() });
+    rig.beat(A, Beat::master(900));
+
+    let command = PeerCommand::Offer { group: WEB, term: Term(900), force: false };
+    let request = OperatorRequest { send: SendNumber(9_000), to_boot: None, command };
+    assert_eq!(operator_answers(&rig.request(A, Request::Operator(request))), [Ok(Done::Accepted)]);
+}
