@@ -53,6 +53,9 @@ pub(crate) struct Consistency {
     /// When this node began to rejoin the cluster. Only answers to messages sent since then count, because older
     /// answers may be outdated.
     pub(crate) joined_at: Timestamp,
+    /// When a quorum first answered after `joined_at`. The wait for the master's heartbeat begins then, because the
+    /// network may have been down before.
+    pub(crate) quorum_at: Option<Timestamp>,
     pub(crate) absence: Absence,
     /// The shortest downtime that any peer has reported for this node since its restart.
     pub(crate) away: Option<Duration>,
@@ -148,6 +151,7 @@ impl Consistency {
             admissions: disk.admissions.clone(),
             since: now,
             joined_at: now,
+            quorum_at: None,
             absence: Absence::Restart,
             away: None,
             deposed: false,

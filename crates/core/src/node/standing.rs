@@ -102,6 +102,7 @@ impl Node {
     ) {
         self.shared.consistency.absence = absence;
         self.shared.consistency.joined_at = now;
+        self.shared.consistency.quorum_at = None;
         self.shared.consistency.may_skip_probation = true;
         self.change_standing(now, Standing::Joining, reason, out);
     }
@@ -204,6 +205,10 @@ impl Node {
     }
 
     fn join(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        if self.shared.has_quorum_since_rejoin() {
+            self.shared.consistency.quorum_at.get_or_insert(now);
+        }
+
         match self.compare_with_reference(now) {
             ComparisonResult::Wait(_) => {}
             ComparisonResult::New => {
@@ -442,9 +447,10 @@ impl Node {
         }
 
         let timeout = shared.interval() * PROPAGATION_HEARTBEATS;
-        let awaits_master = joining
-            && now.since(shared.consistency.joined_at) < timeout
-            && first.is_none_or(|group| group.current_master(shared, now).is_none());
+        let may_wait =
+            joining && shared.consistency.quorum_at.is_none_or(|at| now.since(at) < timeout);
+        let awaits_master =
+            may_wait && first.is_none_or(|group| group.current_master(shared, now).is_none());
         if class != ConfigClass::Outdated {
             // The class rests on stored data, which a master's heartbeat may show to be obsolete. There is no other
             // master while the role is reserved for this node.
@@ -461,8 +467,7 @@ impl Node {
         // Wait if a peer has the same configuration and is asking for confirmation of added VIPs. Once they are
         // confirmed, that configuration may become the reference configuration (rule: safe reference).
         let asks = |beat: &Heartbeat| beat.digest == digest && !beat.assignments.is_empty();
-        let awaited = joining
-            && now.since(shared.consistency.joined_at) < timeout
+        let awaited = may_wait
             && shared.other_balancers().any(|node| shared.live_beat(node).is_some_and(asks));
         if awaits_master || new || awaited {
             return ComparisonResult::Wait(MissingInput::Balancers);

@@ -191,7 +191,7 @@ fn master_that_sets_first_reference_while_rejoining_has_missed_no_change() {
 
     rig.restart();
     rig.input(scan_result(OTHER));
-    for _ in 0..5 {
+    for _ in 0..7 {
         rig.pass(H);
         rig.beat(B, Beat::idle());
         rig.beat(W, Beat::idle());

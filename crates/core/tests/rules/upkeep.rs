@@ -1,5 +1,7 @@
 //! Maintenance, clean stops and full disks (rule: planned absence). `config_sequences` enumerates the short sequences.
 
+use std::time::Duration;
+
 use vipward_core::*;
 
 use crate::config_class::{cluster, scan_of, write};
@@ -360,23 +362,29 @@ fn node_in_maintenance_that_gets_the_same_reload_and_write_is_in_sync() {
 
 #[test]
 fn patched_node_waits_for_the_heartbeat_of_a_master_that_was_elected_in_its_absence() {
-    let mut net = Net::new([A, B, W].map(three_balancers));
-    net.run(H * 100);
-    net.reload(W, OTHER);
-    net.run(H * 2);
-    shut_down(&mut net, W);
-    net.input(A, crate::handover::switchover(Some(B), false));
-    net.run(H * 12);
-    assert_eq!(net.masters(), [B]);
+    for network_delay in [Duration::ZERO, H * 20] {
+        let mut net = Net::new([A, B, W].map(three_balancers));
+        net.run(H * 100);
+        net.reload(W, OTHER);
+        net.run(H * 2);
+        shut_down(&mut net, W);
+        net.input(A, crate::handover::switchover(Some(B), false));
+        net.run(H * 12);
+        assert_eq!(net.masters(), [B]);
 
-    net.cut(B, W);
-    net.reboot(W);
-    net.run(H * 2);
-    assert_eq!(net.standing(W), Standing::Joining);
+        net.isolate(W);
+        net.reboot(W);
+        net.run(network_delay);
 
-    net.heal();
-    net.run(H * 12);
-    assert!(net.standing(W).is_eligible());
+        net.heal();
+        net.cut(B, W);
+        net.run(H * 2);
+        assert_eq!(net.standing(W), Standing::Joining, "{network_delay:?}");
+
+        net.heal();
+        net.run(H * 12);
+        assert!(net.standing(W).is_eligible(), "{network_delay:?}");
+    }
 }
 
 #[test]
