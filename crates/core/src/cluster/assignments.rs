@@ -273,7 +273,7 @@ impl Shared {
             question.replies.get(node) != Some(&AssignmentReply::Confirmed)
                 || !self.is_reachable(self.now, *node)
         };
-        let peers = self.other_balancers().filter(unconfirmed);
+        let peers = self.possible_balancers().filter(unconfirmed);
         peers.chain(retiring.then_some(self.config.me)).collect()
     }
 
@@ -283,7 +283,7 @@ impl Shared {
         let mut pending = self.assignments.questions.iter().filter(|question| !question.presumed);
         pending.any(|question| {
             self.may_have_removed_master()
-                || self.other_balancers().any(|node| {
+                || self.possible_balancers().any(|node| {
                     question.replies.get(&node).is_none_or(|it| *it == AssignmentReply::Conflict)
                 })
         })
@@ -326,7 +326,7 @@ impl Shared {
             if question.presumed {
                 // Until this node has joined, its file may omit a load balancer that it must still ask.
                 let has_replied = |node: NodeId| question.replies.contains_key(&node);
-                if !(knows_members && self.other_balancers().all(has_replied)) {
+                if !(knows_members && self.possible_balancers().all(has_replied)) {
                     self.assignments.questions.push(question);
                 }
             } else if confirmed {

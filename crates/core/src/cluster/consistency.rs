@@ -316,6 +316,22 @@ impl Shared {
         self.config.peers().filter(|peer| self.config.is_balancer(*peer))
     }
 
+    /// The peers that may run as load balancers, even if this node's file lists them as witnesses
+    /// (rule: confirmed address).
+    ///
+    /// A peer's own heartbeat shows its role. Without one, the role in the file counts only if a second node has the
+    /// same settings.
+    pub(crate) fn possible_balancers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let last_beat = |node: NodeId| Some(self.peer(node)?.heartbeats().next()?.0);
+        let is_file_shared =
+            self.config.peers().filter_map(last_beat).any(|beat| beat.shared == self.config.shared);
+
+        self.config.peers().filter(move |peer| {
+            self.config.is_balancer(*peer)
+                || last_beat(*peer).map_or(!is_file_shared, |beat| beat.lease.is_some())
+        })
+    }
+
     /// Whether an operator's override that lets `node` serve with the configuration `digest` is known and still valid
     /// (rule: admission).
     #[fault(AdmissionForAnyDigest: same = true)]

@@ -213,7 +213,7 @@ impl Group {
     #[fault(GhostsWordCounts: equal = shared.live_beats(node).all(same))]
     pub(crate) fn is_cold_start(&self, shared: &Shared, candidate: NodeId, digest: Digest) -> bool {
         let me = shared.config.me;
-        let mut others = shared.other_balancers().filter(|node| *node != candidate);
+        let mut others = shared.possible_balancers().filter(|node| *node != candidate);
         self.current_master(shared, shared.now).is_none()
             && (me == candidate || shared.is_witness() || shared.digest() == digest)
             && others.all(|node| {

@@ -363,6 +363,66 @@ fn new_node_checks_its_vips_with_load_balancer_that_its_first_config_omitted() {
     assert_eq!(net.node_status(B).pending, [waiting(API, Some(EIP), A)]);
 }
 
+/// An edited configuration that has the address `x` in group `api`, and lists the load balancer `A` as a witness.
+fn in_api_with_wrong_role(node: NodeId) -> Config {
+    with(edited(in_api(node)), |config| {
+        config.nodes[A.index()].witness = true;
+        config.groups.iter_mut().for_each(|group| group.priorities[A.index()] = None);
+    })
+}
+
+#[test]
+fn node_that_alone_lists_unreachable_load_balancer_as_witness_does_not_use_its_vip() {
+    for is_wiped in [false, true] {
+        let mut net = settled([A, B, W].map(in_web));
+        net.kill(B);
+        if is_wiped {
+            net.lose_disk(B);
+        }
+
+        net.set_config(B, in_api_with_wrong_role(B));
+        net.cut(A, B);
+        net.start(B);
+        net.run(SETTLE * 2);
+        assert!(!net.standing(B).is_eligible(), "wiped: {is_wiped}");
+
+        net.heal();
+        net.run(SETTLE);
+        assert_eq!(net.node_status(B).pending, [waiting(API, Some(EIP), A)], "wiped: {is_wiped}");
+        assert_eq!(claims(&net), []);
+    }
+}
+
+#[test]
+fn peer_that_runs_as_load_balancer_must_confirm_vip_even_if_others_list_it_as_witness() {
+    let mut net = settled([A, B, W].map(in_web));
+    for node in [W, B] {
+        net.kill(node);
+        net.set_config(node, in_api_with_wrong_role(node));
+        net.start(node);
+        net.run(SETTLE);
+    }
+
+    assert_eq!(net.node_status(B).pending, [waiting(API, Some(EIP), A)]);
+    assert_eq!(claims(&net), []);
+}
+
+#[test]
+fn vip_is_added_while_witness_has_been_down_since_load_balancers_started() {
+    let mut net = settled([A, B, W].map(|node| one(config(node))));
+    for node in [W, A, B] {
+        net.kill(node);
+    }
+
+    for node in [A, B] {
+        net.set_config(node, two(config(node)));
+        net.start(node);
+    }
+    net.run(SETTLE * 2);
+    assert_eq!(net.masters(), [A]);
+    assert!(claims(&net).contains(&(A, WEB, SECOND)), "{:?}", claims(&net));
+}
+
 /// The two configurations that move the address `x` between groups: the first removes it from `from`, and the second
 /// adds it to the other group. Each has its own digest.
 fn move_steps(base: Config, from: GroupId) -> [Config; 2] {
