@@ -20,7 +20,7 @@ use crate::protocol::output::Output;
 use crate::protocol::types::{Standing, Timestamp};
 
 /// How many heartbeat intervals a configuration change may take to reach all nodes. A node that starts without a master
-/// waits this long for a master's heartbeat, or for load balancers that have the same new configuration.
+/// waits at least this long for a master's heartbeat, or for load balancers that have the same new configuration.
 const PROPAGATION_HEARTBEATS: u32 = 5;
 
 const DRIFTED_REASON: &str =
@@ -446,9 +446,11 @@ impl Node {
             return ComparisonResult::ColdStart;
         }
 
+        // A master may be silent for up to a lease period without having failed.
         let timeout = shared.interval() * PROPAGATION_HEARTBEATS;
+        let longest_wait = timeout.max(shared.lease());
         let may_wait =
-            joining && shared.consistency.quorum_at.is_none_or(|at| now.since(at) < timeout);
+            joining && shared.consistency.quorum_at.is_none_or(|at| now.since(at) < longest_wait);
         let awaits_master =
             may_wait && first.is_none_or(|group| group.current_master(shared, now).is_none());
         if class != ConfigClass::Outdated {

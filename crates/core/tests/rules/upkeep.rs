@@ -362,8 +362,13 @@ fn node_in_maintenance_that_gets_the_same_reload_and_write_is_in_sync() {
 
 #[test]
 fn patched_node_waits_for_the_heartbeat_of_a_master_that_was_elected_in_its_absence() {
-    for network_delay in [Duration::ZERO, H * 20] {
-        let mut net = Net::new([A, B, W].map(three_balancers));
+    // The heartbeat timeout in intervals, when the network comes up, and how much later the master is reachable.
+    let cases = [(3, Duration::ZERO, H * 2), (3, H * 20, H * 2), (10, Duration::ZERO, H * 8)];
+
+    for (misses, network_delay, master_delay) in cases {
+        let timing = Timing::new(H, misses, Duration::from_secs(30), true).unwrap();
+        let file = |node| with(three_balancers(node), |config| config.timing = timing);
+        let mut net = Net::new([A, B, W].map(file));
         net.run(H * 100);
         net.reload(W, OTHER);
         net.run(H * 2);
@@ -378,12 +383,12 @@ fn patched_node_waits_for_the_heartbeat_of_a_master_that_was_elected_in_its_abse
 
         net.heal();
         net.cut(B, W);
-        net.run(H * 2);
-        assert_eq!(net.standing(W), Standing::Joining, "{network_delay:?}");
+        net.run(master_delay);
+        assert_eq!(net.standing(W), Standing::Joining, "{misses} misses, {network_delay:?}");
 
         net.heal();
         net.run(H * 12);
-        assert!(net.standing(W).is_eligible(), "{network_delay:?}");
+        assert!(net.standing(W).is_eligible(), "{misses} misses, {network_delay:?}");
     }
 }
 
