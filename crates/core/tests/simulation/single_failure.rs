@@ -364,6 +364,10 @@ impl World {
             if cloud.stale > 0 {
                 long += cloud.stale_most + 2 * cloud.latency.1 + 2 * SEC * 1_000 / 955;
             }
+            // The cloud refuses a fenced claim that is based on an outdated read. The successor then reads again.
+            if self.plan.configs[0].claim == ClaimMode::Fenced {
+                long += cloud.profile.call() + 4 * cloud.latency.1;
+            }
             // If the former master's daemon times out while waiting for the traffic to move, it exits and leaves the
             // VIPs configured. Exempt that node until its daemon restarts.
             let outlasts = self.departure_bound() >= nanos(STOP_TIMEOUT) * 95 / 100;
