@@ -319,8 +319,8 @@ impl Shared {
     /// The peers that may run as load balancers, even if this node's file lists them as witnesses
     /// (rule: confirmed address).
     ///
-    /// A peer's own heartbeat shows its role. Without one, the role in the file counts only if a second node has the
-    /// same settings.
+    /// A peer's own heartbeat shows its role, because a witness reports no lease. Without a heartbeat, the role in the
+    /// file counts only if a second node has the same settings.
     pub(crate) fn possible_balancers(&self) -> impl Iterator<Item = NodeId> + '_ {
         let last_beat = |node: NodeId| Some(self.peer(node)?.heartbeats().next()?.0);
         let is_file_shared =
