@@ -43,9 +43,8 @@ def during_api_outage(lab: Lab, action: Callable[[Host], None]) -> str:
             f"the role returns to {holder}",
             lambda: [it for it in holder.elections_won(since=since) if it["term"] > term],
         )
-        lab.users.settled()
-        sent, lost = lab.users.requests(since), lab.users.lost(since)
-        demand(not lost, f"{len(lost)} of {len(sent)} requests were lost; the first: {lost[:1]}")
+        lab.nothing_lost(since)
+        sent = lab.users.requests(since)
     lab.harmless_from_now()
     lab.healthy()
     return f"none of {len(sent)} requests lost"
