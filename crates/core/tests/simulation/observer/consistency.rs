@@ -155,6 +155,11 @@ struct View {
     newest: Option<(u32, u64, PeerReport)>,
     /// The newest run of the peer's daemon (incarnation) that has replied to a request.
     answered: u32,
+    /// The peer's runs that have replied to a request, one bit each.
+    answered_runs: u128,
+    /// The digest in the last heartbeat, if that came from an earlier run that never replied to a request. The node
+    /// cannot distinguish such a run from a new one (rule: new incarnation).
+    unconfirmed_digest: Option<Digest>,
     /// The voter lists in the peer's reply to the latest heartbeat, and that heartbeat's send number.
     lists: Option<(Lists, u64)>,
 }
@@ -497,13 +502,17 @@ impl Observer {
                 let whom = whom.index();
                 let eligibility = &self.incarnations[node].eligibility;
                 let view = &eligibility.views[whom];
-                // If the peer has restarted, heartbeats from its old and new processes may have arrived out of order.
-                // Accept the configuration digest from either process.
+                // EXEMPTION: I5. After a peer's restart, `vipward admit` may admit the digest in a delayed heartbeat
+                // of the peer's earlier process. Reason: Boot IDs have no order, so the node cannot know which process
+                // is the newer one until that process replies (rule: new incarnation).
                 let known = if whom == node {
-                    [eligibility.configured.map(|configured| configured.0), None]
+                    [eligibility.configured.map(|configured| configured.0), None, None]
                 } else {
-                    [view.reported, view.newest.map(|(_, _, reported)| reported)]
-                        .map(|it| Some(it?.digest))
+                    [
+                        view.reported.map(|reported| reported.digest),
+                        view.newest.map(|(_, _, reported)| reported.digest),
+                        view.unconfirmed_digest,
+                    ]
                 };
                 self.consistency
                     .asked

@@ -9,6 +9,11 @@ use crate::observer::consistency::{PeerReport, View};
 use crate::observer::lists::Lists;
 use crate::observer::{Incarnation, Observer, letter};
 
+/// The bit of a peer's run in [`View::answered_runs`].
+fn run_bit(incarnation: u32) -> u128 {
+    1 << (incarnation % u128::BITS)
+}
+
 impl Observer {
     pub(super) fn record_digest(&mut self, node: usize, at: Moment, configured: (Digest, bool)) {
         let eligibility = &mut self.incarnations[node].eligibility;
@@ -40,10 +45,15 @@ impl Observer {
         let stale =
             view.boot == Some(boot) && beat.send.0 <= view.send || view.newest.is_some_and(later);
         let replaced = incarnation < view.answered;
+        let reported = PeerReport::of(beat);
+        if replaced && view.answered_runs & run_bit(incarnation) == 0 {
+            view.unconfirmed_digest = Some(reported.digest);
+        }
         if stale || replaced {
             return; // The heartbeat is a duplicate, is out of order, or predates the sender's restart.
         }
-        let reported = PeerReport::of(beat);
+
+        view.unconfirmed_digest = None;
         let newest = view.newest.filter(|(of, ..)| *of > incarnation).or(Some((
             incarnation,
             beat.send.0,
@@ -66,6 +76,7 @@ impl Observer {
         let Incarnation { config, eligibility, .. } = &mut self.incarnations[node];
         let view = &mut eligibility.views[from];
         view.answered = view.answered.max(incarnation);
+        view.answered_runs |= run_bit(incarnation);
         if view.incarnation < view.answered
             && let Some((of, _, reported)) = view.newest.filter(|(of, ..)| *of == view.answered)
         {
