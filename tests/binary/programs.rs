@@ -207,6 +207,12 @@ fn answer(
         _ => return (401, error("unauthorized")),
     }
 
+    // Every request for an address such as `423-locked` fails with that status and error code.
+    let address = asked.path.split('/').nth(2).unwrap_or_default();
+    if let Some((status, code)) = address.split_once('-') {
+        return (status.parse().unwrap(), error(code));
+    }
+
     match asked.path.as_str() {
         "/floating_ips/4711" => {
             let server = *holder.lock().unwrap();
@@ -280,5 +286,33 @@ fn the_program_for_hetzner_keeps_the_contract() {
     let gone = Hetzner { at: Network::draw().at(1, 8080), ..cloud };
     for verb in ["observe", "claim", "prove"] {
         assert_eq!(gone.run(verb, "4711"), (1, String::new()));
+    }
+}
+
+#[test]
+fn the_program_for_hetzner_classifies_the_documented_errors() {
+    if Command::new("curl").arg("--version").output().is_err() {
+        vipward_test_support::skip("curl is not installed");
+        return;
+    }
+
+    let cloud = Hetzner::start();
+    for (error, status) in [
+        ("423-locked", 13),
+        ("409-conflict", 13),
+        ("429-rate_limit_exceeded", 12),
+        ("401-unauthorized", 11),
+        ("403-forbidden", 11),
+        ("403-maintenance", 10),
+        ("403-resource_limit_exceeded", 10),
+        ("410-deprecated_api_endpoint", 10),
+        ("412-resource_unavailable", 10),
+        ("422-invalid_input", 10),
+        ("423-protected", 10),
+        ("422-service_error", 1),
+        ("500-server_error", 1),
+        ("504-timeout", 1),
+    ] {
+        assert_eq!(cloud.run("claim", error), (status, String::new()), "{error}");
     }
 }
