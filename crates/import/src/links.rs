@@ -1,6 +1,6 @@
 //! Determines each node's heartbeat addresses (`links`) from its own file or from its peers' files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use crate::instance::{Located, VrrpInstance};
@@ -27,8 +27,11 @@ pub(crate) fn balancers(
     let mut links: Vec<Vec<LinkAddress>> = vec![Vec::new(); nodes.len()];
     let mut unknown: Vec<Vec<LinkAddress>> = Vec::new();
     for column in columns {
-        let mut known: Vec<Option<LinkAddress>> =
-            column.iter().map(|it| it.and_then(source)).collect();
+        let stated = |(instance, node): (&Option<&VrrpInstance>, &Node)| {
+            let instance = (*instance)?;
+            source(instance).or_else(|| listed_link(instance, *given.get(&node.name)?))
+        };
+        let mut known: Vec<Option<LinkAddress>> = column.iter().zip(nodes).map(stated).collect();
         for index in 0..known.len() {
             if known.get(index).is_some_and(Option::is_none)
                 && column.get(index).is_some_and(Option::is_some)
@@ -90,6 +93,23 @@ fn source(instance: &VrrpInstance) -> Option<LinkAddress> {
     usable(value).then_some((value, at))
 }
 
+/// The address that `--link` gives for a node, if the node lists it among its own peers.
+fn listed_link(instance: &VrrpInstance, link: IpAddr) -> Option<LinkAddress> {
+    let peer = instance.peers.iter().find(|peer| peer.value == link)?;
+    Some((link, peer.at.clone()))
+}
+
+/// Whether a node lists itself as a peer. The other nodes list it, so it does if it lists all of their peers.
+fn lists_itself(column: &[Option<&VrrpInstance>], index: usize) -> bool {
+    let Some(Some(own)) = column.get(index) else { return false };
+    let own: BTreeSet<IpAddr> = own.peers.iter().map(|peer| peer.value).collect();
+
+    let others = column.iter().enumerate().filter(|(other, _)| *other != index);
+    let mut peers =
+        others.filter_map(|(_, other)| *other).flat_map(|other| &other.peers).peekable();
+    peers.peek().is_some() && peers.all(|peer| own.contains(&peer.value))
+}
+
 /// Infers a node's address: the unicast peer that all other nodes list, but this node does not.
 fn address_from_peers(
     column: &[Option<&VrrpInstance>],
@@ -124,13 +144,15 @@ fn strangers(
 ) {
     let mut found: Vec<LinkAddress> = Vec::new();
     let mut most = 0;
-    for (instance, own) in column.iter().zip(known) {
+    for (index, (instance, own)) in column.iter().zip(known).enumerate() {
         let Some(instance) = instance else { continue };
         let own = own.as_ref().map(|(ip, _)| *ip);
         let mut peers: Vec<IpAddr> = instance.peers.iter().map(|peer| peer.value).collect();
         peers.sort_unstable();
         peers.dedup();
-        most = most.max(peers.iter().filter(|ip| Some(**ip) != own).count());
+        let includes_itself =
+            own.map_or_else(|| lists_itself(column, index), |ip| peers.contains(&ip));
+        most = most.max(peers.len().saturating_sub(usize::from(includes_itself)));
 
         for peer in &instance.peers {
             let is_known = known.iter().flatten().any(|(ip, _)| *ip == peer.value);

@@ -170,3 +170,29 @@ fn a_condition_that_names_no_node_is_reported() {
         1
     );
 }
+
+#[test]
+fn a_node_that_lists_itself_as_a_peer_is_not_a_further_node() {
+    let file = |priority: u8| {
+        format!(
+            "vrrp_instance VI {{\n interface eth0\n virtual_router_id 5\n priority {priority}\n \
+             unicast_peer {{\n  10.0.1.10\n  10.0.1.11\n }}\n{VIP}}}\n"
+        )
+    };
+    let (a, b) = (file(150), file(100));
+
+    // The files do not show which address belongs to which node.
+    let unlinked = of([&a, &b], &options()).unwrap();
+    assert!(unlinked.gaps == 2 && !unlinked.toml.contains("lb-c"), "{}", unlinked.toml);
+
+    let links = [("lb-a", "10.0.1.10"), ("lb-b", "10.0.1.11")];
+    let links = links.map(|(node, ip)| (node.to_owned(), ip.parse().unwrap())).into();
+    let options = ImportOptions { links, ..options() };
+    let linked = of([&a, &b], &options).unwrap();
+    assert!(linked.gaps == 0 && !linked.toml.contains("lb-c"), "{}", linked.toml);
+
+    // A third address is a node without a file.
+    let [a, b] = [a, b].map(|file| file.replace("10.0.1.11\n", "10.0.1.11\n  10.0.1.12\n"));
+    let three = of([&a, &b], &options).unwrap();
+    assert!(three.gaps == 1 && three.toml.contains("10.0.1.12:7400"), "{}", three.toml);
+}
