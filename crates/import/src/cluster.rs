@@ -15,6 +15,7 @@ use crate::note::{ConfLocation, ImportError, Note, NoteKind, shown};
 use crate::notify::hooks;
 use crate::plan::{Annotated, Gaps, Plan, PlannedAddress, Voter, name};
 use crate::review::review;
+use crate::secrets::SECRET_BLOCKS;
 use crate::tracking::checks;
 use crate::{FileResolver, ImportOptions, NodeConf, lvs};
 
@@ -151,13 +152,15 @@ pub(crate) fn plan(
         None => Annotated::new("lvs".to_owned()),
     };
 
-    let key = nodes.iter().flat_map(|node| &node.dropped).find(|it| it.keyword == "authentication");
+    let mut directives = nodes.iter().flat_map(|node| &node.dropped);
+    let key = directives.find(|directive| SECRET_BLOCKS.contains(&directive.keyword.as_str()));
     let key = key.map_or_else(
         || Annotated::new(()).aside("generate it with `vipward keygen`"),
-        |it| {
+        |block| {
+            let replaced = if block.keyword == "auth_hmac" { "auth_hmac" } else { "auth_pass" };
             Annotated::new(())
-                .lines(&it.at, it.end)
-                .aside("replaces auth_pass; generate it with `vipward keygen`")
+                .lines(&block.at, block.end)
+                .aside(&format!("replaces {replaced}; generate it with `vipward keygen`"))
         },
     );
 

@@ -16,8 +16,23 @@ const UNNEEDED: &str = "state virtual_router_id router_id lvs_id accept debug na
     include_check random_seed max_auto_priority min_auto_priority_delay dynamic_interfaces \
     process_names vrrp_skip_check_adv_addr vrrp_check_unicast_src vrrp_mcast_group4 \
     vrrp_mcast_group6 vrrp_gna_interval vrrp_higher_prio_send_advert vrrp_lower_prio_no_advert \
-    vrrp_priority vrrp_rt_priority vrrp_no_swap checker_priority checker_no_swap vrrp_iptables \
-    vrrp_ipsets nftables";
+    vrrp_iptables vrrp_ipsets nftables nftables_priority nftables_counters nftables_ifindex \
+    no_virtual_ipaddress unicast_fault_no_peer v3_checksum_as_v2 owner_ignore_adverts \
+    vrrp_owner_ignore_adverts timer_expired_backup thread_timer_expired log_unknown_vrids \
+    vrrp_rx_bufs_policy vrrp_rx_bufs_multiplier disable_local_igmp vmac_prefix vmac_addr_prefix \
+    process_name use_symlink_paths startup_script_timeout shutdown_script_timeout \
+    checker_log_all_failures rs_init_notifies dbus_service_name dbus_no_interface_name \
+    reload_check_config reload_time_file reload_repeat reload_file config_save_dir \
+    tmp_config_directory data_use_instance json_version state_dump_file stats_dump_file \
+    json_dump_file state_file_location stats_file_location json_file_location iproute_usr_dir \
+    iproute_etc_dir process_monitor_rcv_bufs process_monitor_rcv_bufs_force";
+
+/// The prefixes of [`PROCESS_SETTINGS`], one for each of keepalived's processes.
+const PROCESSES: [&str; 4] = ["vrrp_", "checker_", "lvs_", "bfd_"];
+/// Directives that tune one process.
+const PROCESS_SETTINGS: &str = "process_name priority rt_priority no_swap cpu_affinity \
+    rlimit_rttime rlimit_rtime netlink_cmd_rcv_bufs netlink_cmd_rcv_bufs_force \
+    netlink_monitor_rcv_bufs netlink_monitor_rcv_bufs_force";
 
 enum Impact {
     /// Another part of the generated file mentions the directive.
@@ -59,7 +74,7 @@ pub(crate) fn dropped(
 
 fn impact(keyword: &str) -> Impact {
     match keyword {
-        "authentication" => Impact::Elsewhere,
+        "authentication" | "auth_hmac" => Impact::Elsewhere,
         "virtual_routes" | "virtual_rules" => {
             Impact::Missing("add the routes and rules with a command in [hooks]")
         }
@@ -90,9 +105,12 @@ fn impact(keyword: &str) -> Impact {
         "dont_track_primary" => {
             Impact::Changed("a node whose VIP interface fails cannot be master")
         }
+        "vrrp_startup_delay" | "vrrp_delay_after_boot" => Impact::Changed(
+            "vipward has no startup delay, but a node cannot become master without a quorum",
+        ),
         "enable_traps" | "enable_dbus" => Impact::Changed("use vipward's metrics and events"),
         _ if keyword.contains("snmp") => Impact::Changed("use vipward's metrics and events"),
-        "smtp_alert" => Impact::Changed(MAIL),
+        "smtp_alert" | "smtp_alert_vrrp" | "smtp_alert_checker" => Impact::Changed(MAIL),
         _ if keyword.starts_with("smtp_") || keyword.contains("email") => {
             Impact::Harmless(Some(MAIL))
         }
@@ -102,7 +120,14 @@ fn impact(keyword: &str) -> Impact {
         _ if keyword.contains("garp") => {
             Impact::Harmless(Some("vipward sends gratuitous ARP automatically"))
         }
-        _ if UNNEEDED.split_whitespace().any(|it| it == keyword) => Impact::Harmless(None),
+        _ if is_unneeded(keyword) => Impact::Harmless(None),
         _ => Impact::Missing("vipward has no equivalent; confirm that you do not need it"),
     }
+}
+
+fn is_unneeded(keyword: &str) -> bool {
+    let contains = |list: &str, word: &str| list.split_whitespace().any(|listed| listed == word);
+    let setting = PROCESSES.iter().find_map(|process| keyword.strip_prefix(process));
+
+    contains(UNNEEDED, keyword) || setting.is_some_and(|name| contains(PROCESS_SETTINGS, name))
 }

@@ -116,6 +116,8 @@ pub(crate) type WeightOf<'a> = dyn Fn(TrackKind, &str) -> Option<(i32, bool)> + 
 pub(crate) struct InstanceContext<'a> {
     /// Whether `vrrp_version 3` is the default.
     pub(crate) version: u32,
+    /// The default of `down_timer_adverts`.
+    pub(crate) misses: &'a Located<u32>,
     /// The weight of a script or process that was defined before.
     pub(crate) weight: &'a WeightOf<'a>,
     /// Whether weights are those of a sync group.
@@ -147,7 +149,7 @@ pub(crate) fn instance(
         master: false,
         priority: Located::default(0),
         interval: Located::default(Duration::from_secs(1)),
-        misses: Located::default(3),
+        misses: around.misses.clone(),
         preempt: Located::default(true),
         preempt_delay: Located::default(Duration::ZERO),
         source: None,
@@ -179,10 +181,7 @@ pub(crate) fn instance(
                 Some(value) => it.interval = Located::here(value, &entry.at),
                 None => notes.push(ignored(entry, "between 0.01 and 255")),
             },
-            "down_timer_adverts" => match entry.value()?.parse() {
-                Ok(value @ 1..=100) => it.misses = Located::here(value, &entry.at),
-                Ok(_) | Err(_) => notes.push(ignored(entry, "between 1 and 100")),
-            },
+            "down_timer_adverts" => it.misses = misses(entry, notes)?.unwrap_or(it.misses),
             "nopreempt" => it.preempt = Located::here(false, &entry.at),
             "preempt" => it.preempt = Located::here(true, &entry.at),
             "preempt_delay" => match seconds(entry.value()?, 0.0, 1000.0) {
@@ -216,6 +215,26 @@ pub(crate) fn instance(
     it.tracks = tracks(entry, around, it.interface.as_deref(), it.priority.value == u8::MAX, notes);
     it.notify = notifies(entry, notes)?;
     Ok(it)
+}
+
+/// The default of `down_timer_adverts`, given the lines of `global_defs`.
+pub(crate) fn default_misses<'a>(
+    globals: impl Iterator<Item = &'a Entry>,
+    notes: &mut Vec<Note>,
+) -> Result<Located<u32>, ImportError> {
+    let mut default = Located::default(3);
+    for entry in globals.filter(|entry| entry.is("vrrp_down_timer_adverts")) {
+        default = misses(entry, notes)?.unwrap_or(default);
+    }
+    Ok(default)
+}
+
+fn misses(entry: &Entry, notes: &mut Vec<Note>) -> Result<Option<Located<u32>>, ImportError> {
+    let value = entry.value()?.parse().ok().filter(|value| (1..=100).contains(value));
+    if value.is_none() {
+        notes.push(ignored(entry, "between 1 and 100"));
+    }
+    Ok(value.map(|value| Located::here(value, &entry.at)))
 }
 
 fn ignored(entry: &Entry, wanted: &str) -> Note {

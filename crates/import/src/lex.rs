@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::note::{ConfLocation, ImportError, Note, shown};
+use crate::startup_values::{as_single_words, has_startup_value, unresolved_include};
 use crate::template::{placeholder, unfilled};
 use crate::{ConfFile, FileResolver};
 
@@ -205,6 +206,7 @@ impl<'a> Lexer<'a> {
         // A remainder was already checked with its line, unless variables or conditions may change it.
         let is_new = !std::mem::take(&mut self.is_rest) || line.contains(['$', '@']);
         let Some(line) = self.resolved(at, line)? else { return Ok(()) };
+        let line = if self.is_strict() { as_single_words(&line) } else { line };
 
         if self.is_strict() && line.starts_with("<<<<<<< ") {
             let why = "unresolved merge conflict: keepalived reads both versions; resolve it and \
@@ -260,6 +262,10 @@ impl<'a> Lexer<'a> {
         pattern: &str,
         depth: usize,
     ) -> Result<(), ImportError> {
+        if has_startup_value(pattern) {
+            return Err(unresolved_include(at, pattern));
+        }
+
         let texts = self
             .resolver
             .include(&at.file, pattern)
@@ -398,6 +404,8 @@ impl<'a> Lexer<'a> {
         let folder = || at.file.rsplit_once('/').map_or(".", |(folder, _)| folder).to_owned();
         match name {
             "_INSTANCE" if self.is_strict() => Some(vec![self.node.to_owned()]),
+            "_HASH" => Some(vec!["#".to_owned()]),
+            "_BANG" => Some(vec!["!".to_owned()]),
             "_PWD" => Some(vec![folder()]),
             _ => None,
         }

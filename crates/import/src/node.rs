@@ -1,12 +1,16 @@
 //! Parses one node's whole configuration: instances, sync groups, scripts and tracked processes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::command::{Notify, ScriptCommand, command, notifies, quoting};
-use crate::instance::{InstanceContext, Located, Track, TrackKind, VrrpInstance, instance, tracks};
+use crate::instance::{
+    InstanceContext, Located, Track, TrackKind, VrrpInstance, default_misses, instance, tracks,
+};
 use crate::lex::{Lines, lines};
-use crate::note::{ConfLocation, ImportError, Note, shown};
+use crate::note::{ConfLocation, ImportError, Note, NoteKind, shown};
 use crate::review::ScriptCopy;
+use crate::startup_values;
 use crate::tree::{Entry, tree};
 use crate::watchdog::Watchdog;
 use crate::{ConfFile, FileResolver};
@@ -108,6 +112,7 @@ pub(crate) fn node(
     resolver: &dyn FileResolver,
 ) -> Result<Node, ImportError> {
     let Lines { lines, mut notes, conditions, .. } = lines(text, name, resolver)?;
+    let unresolved = startup_values::gaps(&lines);
     let (entries, more) = tree(lines)?;
     notes.extend(more);
     let mut node = Node {
@@ -122,13 +127,15 @@ pub(crate) fn node(
     let mut version =
         globals().filter(|it| it.is("vrrp_version")).filter_map(|it| it.value().ok()?.parse().ok());
     let version = version.next_back().unwrap_or(2);
+    let misses = default_misses(globals(), &mut node.notes)?;
     let members = members(&entries);
+
     for entry in &entries {
         match entry.keyword() {
             "vrrp_script" => node.script(entry)?,
             "vrrp_track_process" | "track_process" => node.process(entry)?,
-            "vrrp_sync_group" => node.group(entry, version)?,
-            "vrrp_instance" => node.instance(entry, version, &members)?,
+            "vrrp_sync_group" => node.group(entry, version, &misses)?,
+            "vrrp_instance" => node.instance(entry, version, &misses, &members)?,
             "virtual_server" | "virtual_server_group" | "SSL" => node.lvs.push(entry.clone()),
             "global_defs" => entry.body.iter().for_each(|entry| node.global(entry)),
             _ => node.drop(entry),
@@ -141,6 +148,13 @@ pub(crate) fn node(
             node.notes.push(Note::warning(&group.at, why));
         }
     }
+
+    // Other notes about these lines would judge a value that keepalived never reads.
+    let unresolved_lines: BTreeSet<_> = unresolved.iter().map(|gap| &gap.at).collect();
+    node.notes.retain(|note| {
+        matches!(note.kind, NoteKind::Gap(_)) || !unresolved_lines.contains(&note.at)
+    });
+    node.notes.extend(unresolved);
 
     node.entries = entries;
     Ok(node)
@@ -174,7 +188,7 @@ impl Node {
                 self.lvs.push(entry.clone());
                 return;
             }
-            "vrrp_version" => return,
+            "vrrp_version" | "vrrp_down_timer_adverts" => return,
             "router_id" => self.router_id = entry.words.get(1).cloned(),
             _ => {}
         }
@@ -212,6 +226,7 @@ impl Node {
         &mut self,
         entry: &Entry,
         version: u32,
+        misses: &Located<u32>,
         members: &[String],
     ) -> Result<(), ImportError> {
         let [_, name] = entry.words.as_slice() else {
@@ -228,7 +243,8 @@ impl Node {
 
         let mut notes = Vec::new();
         let weight = |what, name: &str| self.weight(what, name);
-        let around = InstanceContext { version, weight: &weight, in_group: members.contains(name) };
+        let around =
+            InstanceContext { version, misses, weight: &weight, in_group: members.contains(name) };
         let instance = instance(entry, &around, &mut notes)?;
         if instance.router_id.is_none() {
             let why = format!(
@@ -262,7 +278,12 @@ impl Node {
         Ok(())
     }
 
-    fn group(&mut self, entry: &Entry, version: u32) -> Result<(), ImportError> {
+    fn group(
+        &mut self,
+        entry: &Entry,
+        version: u32,
+        misses: &Located<u32>,
+    ) -> Result<(), ImportError> {
         let name = entry.value()?.to_owned();
         if self.is_second(entry, self.groups.iter().any(|it| it.name == name)) {
             return Ok(());
@@ -270,7 +291,7 @@ impl Node {
 
         let mut notes = Vec::new();
         let weight = |what, name: &str| self.weight(what, name);
-        let around = InstanceContext { version, weight: &weight, in_group: false };
+        let around = InstanceContext { version, misses, weight: &weight, in_group: false };
         let tracks = tracks(entry, &around, None, false, &mut notes);
         self.notes.extend(notes);
 

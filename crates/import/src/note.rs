@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::secrets::before_secret;
+
 /// A line in a keepalived configuration file.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct ConfLocation {
@@ -127,10 +129,10 @@ pub(crate) fn clean(text: &str) -> String {
     text.chars().map(shown).collect()
 }
 
-/// Quotes and truncates user text for a message.
+/// Quotes and truncates user text for a message. A password or key is left out, with the rest of the text.
 pub(crate) fn shown(text: &str) -> String {
     const MAX_QUOTED_CHARS: usize = 80;
-    let cut: String = text.chars().take(MAX_QUOTED_CHARS).collect();
+    let cut: String = before_secret(text).chars().take(MAX_QUOTED_CHARS).collect();
     let dots = if cut.len() < text.len() { "..." } else { "" };
     format!("\"{}\"{dots}", clean(&cut))
 }

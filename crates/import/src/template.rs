@@ -1,9 +1,11 @@
 //! Detects unrendered template placeholders, such as `{{ name }}`.
 
 use crate::note::{ConfLocation, ImportError, shown};
+use crate::secrets::before_secret;
+use crate::startup_values::has_startup_value;
 
-/// Keywords whose real values may look like placeholders.
-const FREE: [&str; 3] = ["auth_pass", "notification_email_from", "password"];
+/// Keywords whose real values may look like placeholders, as secrets may.
+const FREE: [&str; 1] = ["notification_email_from"];
 /// Keywords with a command, in which such words may be the syntax of a shell or program.
 const COMMANDS: [&str; 5] = ["script", "notify", "misc_path", "startup_script", "shutdown_script"];
 
@@ -26,6 +28,7 @@ pub(crate) fn filled(at: &ConfLocation, value: &str) -> Result<(), ImportError> 
 
 /// Returns an unrendered placeholder in the line, if there is one.
 pub(crate) fn placeholder(line: &str) -> Option<&str> {
+    let line = before_secret(line);
     let keyword = line.split([' ', '\t', '"']).next().unwrap_or_default();
     if FREE.contains(&keyword) {
         return None;
@@ -46,7 +49,7 @@ pub(crate) fn placeholder(line: &str) -> Option<&str> {
     if command {
         return None;
     }
-    line.split([' ', '\t', '"']).find(|word| is_placeholder(word))
+    line.split([' ', '\t', '"']).find(|word| is_placeholder(word) && !has_startup_value(word))
 }
 
 fn is_placeholder(word: &str) -> bool {

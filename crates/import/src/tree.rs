@@ -1,10 +1,14 @@
-//! Builds the tree of keywords and blocks from the lexer's tokens. Keywords unknown to keepalived produce notes.
+//! Builds the tree of keywords and blocks from the lexer's tokens. Unknown keywords and blocks produce notes.
 
 use std::vec::IntoIter;
 
 use crate::lex::{Line, Token};
 use crate::lvs::VIRTUAL_SERVER;
 use crate::note::{ConfLocation, ImportError, Note, shown};
+use crate::secrets::SECRET_BLOCKS;
+
+/// The newest release of keepalived whose keywords the tables contain.
+const KNOWN_VERSION: &str = "2.4";
 
 /// The syntax that follows a keyword.
 #[derive(Clone, Copy, Debug)]
@@ -33,9 +37,15 @@ pub(crate) struct Entry {
     /// The line that the words are from.
     pub(crate) text: String,
     pub(crate) body: Vec<Entry>,
+    /// Whether an unknown block, at any depth, is missing from `body`.
+    pub(crate) has_unknown_block: bool,
 }
 
 impl Entry {
+    fn new(at: ConfLocation, words: Vec<String>, text: String) -> Self {
+        Self { end: at.line, at, words, text, body: Vec::new(), has_unknown_block: false }
+    }
+
     pub(crate) fn keyword(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
@@ -71,6 +81,9 @@ const NOTIFY: &[&str] = &[
     "smtp_alert",
 ];
 
+const AUTH_HMAC: &[Keyword] =
+    &[(&["active_key", "anti_replay", "key", "mode", "time_window"], Syntax::Values)];
+
 const INSTANCE: &[Keyword] = &[
     (
         &[
@@ -98,8 +111,10 @@ const INSTANCE: &[Keyword] = &[
             "mcast_src_ip",
             "native_ipv6",
             "no_accept",
+            "no_virtual_ipaddress",
             "nopreempt",
             "old_unicast_checksum",
+            "owner_ignore_adverts",
             "preempt",
             "preempt_delay",
             "priority",
@@ -107,6 +122,8 @@ const INSTANCE: &[Keyword] = &[
             "skip_check_adv_addr",
             "state",
             "strict_mode",
+            "thread_timer_expired",
+            "timer_expired_backup",
             "track_src_ip",
             "unicast_fault_no_peer",
             "unicast_src_ip",
@@ -114,14 +131,17 @@ const INSTANCE: &[Keyword] = &[
             "use_ipvlan",
             "use_vmac",
             "use_vmac_addr",
+            "v3_checksum_as_v2",
             "version",
             "virtual_router_id",
+            "vmac_garp_intvl",
             "vmac_xmit_base",
             "vrf",
         ],
         Syntax::Values,
     ),
     (NOTIFY, Syntax::Values),
+    (&["auth_hmac"], Syntax::Block(AUTH_HMAC)),
     (&["authentication"], Syntax::Block(&[(&["auth_type", "auth_pass"], Syntax::Values)])),
     (
         &[
@@ -203,9 +223,15 @@ const TOP: &[Keyword] = &[
     ),
 ];
 
-/// Returns the entries of a file, and notes about the lines that keepalived ignores.
+/// Returns the entries of a file, and notes about the lines that are left out.
 pub(crate) fn tree(lines: Vec<Line>) -> Result<(Vec<Entry>, Vec<Note>), ImportError> {
-    let mut tree = Tree { lines: lines.into_iter(), notes: Vec::new(), last: None };
+    let mut tree = Tree {
+        lines: lines.into_iter(),
+        notes: Vec::new(),
+        last: None,
+        enclosing: Vec::new(),
+        unknown_blocks: 0,
+    };
     let mut entries = Vec::new();
     while tree.block(TOP, None, &mut entries)? {}
     Ok((entries, tree.notes))
@@ -215,6 +241,10 @@ struct Tree {
     lines: IntoIter<Line>,
     notes: Vec<Note>,
     last: Option<ConfLocation>,
+    /// The keywords of the levels outside the block that is being read.
+    enclosing: Vec<&'static [Keyword]>,
+    /// The number of unknown blocks so far.
+    unknown_blocks: usize,
 }
 
 impl Tree {
@@ -247,7 +277,7 @@ impl Tree {
     /// brace is ignored.
     fn block(
         &mut self,
-        known: &[Keyword],
+        known: &'static [Keyword],
         around: Option<&Entry>,
         entries: &mut Vec<Entry>,
     ) -> Result<bool, ImportError> {
@@ -265,7 +295,7 @@ impl Tree {
                 }
             };
 
-            let mut entry = Entry { end: line.at.line, at: line.at, words, text, body: Vec::new() };
+            let mut entry = Entry::new(line.at, words, text);
             let takes = known
                 .iter()
                 .find(|(names, _)| names.contains(&entry.keyword()))
@@ -280,7 +310,13 @@ impl Tree {
                 Some(Syntax::Block(inner)) => {
                     self.open(&entry);
                     let mut body = Vec::new();
-                    if !self.block(inner, Some(&entry), &mut body)? {
+                    let unknown_before = self.unknown_blocks;
+
+                    self.enclosing.push(known);
+                    let is_closed = self.block(inner, Some(&entry), &mut body)?;
+                    self.enclosing.pop();
+
+                    if !is_closed {
                         let why = format!(
                             "missing }} for {}; the import closes the block at the end of the \
                              file",
@@ -289,6 +325,7 @@ impl Tree {
                         self.notes.push(Note::warning(&entry.at, why));
                     }
                     entry.body = body;
+                    entry.has_unknown_block = self.unknown_blocks > unknown_before;
                 }
                 Some(Syntax::Any) => {
                     self.open(&entry);
@@ -301,15 +338,11 @@ impl Tree {
                     }
                 }
                 Some(Syntax::Values) | None if self.opens() => {
-                    self.stray(&entry, around)?;
+                    self.unknown_block(&entry, around)?;
                     continue;
                 }
                 Some(Syntax::Values) | None => {
-                    let why = format!(
-                        "unknown keyword {}; keepalived ignores the line",
-                        shown(entry.keyword())
-                    );
-                    self.notes.push(Note::info(&entry.at, why));
+                    self.unknown_keyword(&entry, around);
                     continue;
                 }
             }
@@ -335,51 +368,74 @@ impl Tree {
         }
     }
 
-    /// Handles a block that keepalived does not expect. keepalived reads its lines as part of the enclosing block, and
-    /// its closing brace as the end of that block.
-    fn stray(&mut self, entry: &Entry, around: Option<&Entry>) -> Result<(), ImportError> {
-        let Some(around) = around else {
-            // At the top level, the block's contents are also unknown, and its closing brace has no effect.
-            self.next();
-            self.nested(&mut Vec::new());
-            let why =
-                format!("unknown keyword {}; keepalived ignores the block", shown(entry.keyword()));
-            self.notes.push(Note::warning(&entry.at, why));
-            return Ok(());
+    /// Reports a keyword that is misspelt, misplaced, or from a later keepalived.
+    fn unknown_keyword(&mut self, entry: &Entry, around: Option<&Entry>) {
+        let name = match around.map(Entry::keyword) {
+            Some(block) if SECRET_BLOCKS.contains(&block) => format!("in {block}"),
+            Some(_) | None => shown(entry.keyword()),
         };
+        let why = format!(
+            "unknown keyword {name} is not converted; keepalived {KNOWN_VERSION} also ignores it, \
+             but a newer release may not"
+        );
 
-        let is_top = TOP.iter().any(|(names, _)| names.contains(&entry.keyword()));
-        let why = if is_top {
-            format!(
+        // A line outside the blocks affects no instance and no virtual server.
+        let note = if around.is_some() { Note::warning } else { Note::info };
+        self.notes.push(note(&entry.at, why));
+    }
+
+    /// Skips a block that is misspelt, misplaced, or from a later keepalived. Its lines are discarded, because they
+    /// may be secret.
+    ///
+    /// A keepalived that does not know the block reads its lines as part of the enclosing block, and its closing brace
+    /// as the end of that block. The file does not show which keepalived reads it, so the operator must decide.
+    fn unknown_block(&mut self, entry: &Entry, around: Option<&Entry>) -> Result<(), ImportError> {
+        let is_outer_block = |(names, syntax): &Keyword| {
+            names.contains(&entry.keyword()) && !matches!(syntax, Syntax::Values)
+        };
+        if let Some(around) = around
+            && self.enclosing.iter().copied().flatten().any(is_outer_block)
+        {
+            let why = format!(
                 "{} is inside {} (line {}); add the missing }} before it",
                 shown(&entry.text),
                 shown(&around.text),
                 around.at.line
-            )
-        } else {
-            format!(
-                "unknown block {} in {}: keepalived ends {} at the next }} and ignores its \
-                 remaining settings; correct the name, or remove the block",
-                shown(entry.keyword()),
-                around.keyword(),
-                shown(&around.text)
-            )
-        };
-        Err(ImportError::at(&entry.at, why))
+            );
+            return Err(ImportError::at(&entry.at, why));
+        }
+
+        self.next();
+        self.nested(&mut Vec::new());
+        self.unknown_blocks += 1;
+
+        let name = shown(entry.keyword());
+        self.notes.push(match around {
+            Some(around) => Note::gap(
+                &entry.at,
+                format!(
+                    "unknown block {name} in {} is not converted. If your keepalived is newer than \
+                     {KNOWN_VERSION} and supports the block, convert it manually. If it is \
+                     misspelt or misplaced, keepalived also ignores the settings after it, which \
+                     the import includes; check them",
+                    shown(&around.text)
+                ),
+            ),
+            None => Note::warning(
+                &entry.at,
+                format!(
+                    "unknown block {name} is not converted; keepalived {KNOWN_VERSION} also ignores \
+                     it, but a newer release may not"
+                ),
+            ),
+        });
+        Ok(())
     }
 
     fn list(&mut self, entries: &mut Vec<Entry>) {
         while let Some(line) = self.next() {
             match line.token {
-                Token::Words(words, text) => {
-                    entries.push(Entry {
-                        end: line.at.line,
-                        at: line.at,
-                        words,
-                        text,
-                        body: Vec::new(),
-                    });
-                }
+                Token::Words(words, text) => entries.push(Entry::new(line.at, words, text)),
                 Token::Close => return,
                 Token::Open => {}
             }
@@ -390,11 +446,10 @@ impl Tree {
         while let Some(line) = self.next() {
             match line.token {
                 Token::Words(words, text) => {
-                    let mut entry =
-                        Entry { end: line.at.line, at: line.at, words, text, body: Vec::new() };
+                    let mut entry = Entry::new(line.at, words, text);
                     if self.opens() {
                         self.next();
-                        self.list(&mut entry.body);
+                        self.nested(&mut entry.body);
                         entry.end = self.end_of(&entry);
                     }
                     entries.push(entry);
@@ -418,15 +473,7 @@ impl Tree {
         let mut depth = 1_usize;
         while let Some(line) = self.next() {
             match line.token {
-                Token::Words(words, text) => {
-                    entries.push(Entry {
-                        end: line.at.line,
-                        at: line.at,
-                        words,
-                        text,
-                        body: Vec::new(),
-                    });
-                }
+                Token::Words(words, text) => entries.push(Entry::new(line.at, words, text)),
                 Token::Open => depth += 1,
                 Token::Close => depth -= 1,
             }

@@ -59,6 +59,13 @@ pub(super) fn blocks(entries: &[Entry], own: Option<IpAddr>) -> Vec<Block<'_>> {
     for entry in entries.iter().filter(|it| it.is("virtual_server")) {
         let mut report = Report::default();
         report.review(entry);
+        if entry.has_unknown_block {
+            report.block(
+                entry,
+                "it contains an unknown block, which may be a checker; convert it manually",
+            );
+        }
+
         let mut checkers = entry.body.iter().flat_map(|it| &it.body);
         if let Some(checker) = checkers.find(|it| has_tls_files && it.is("SSL_GET")) {
             report.block(

@@ -50,6 +50,9 @@ pub(super) fn servers<'a>(
     settings: &Settings<'a>,
     report: &mut Report,
 ) -> (Vec<Server<'a>>, Option<Server<'a>>) {
+    // The real servers inherit this weight. Unlike their own, it cannot be 0.
+    report.number(settings.get("weight"), 1..=65_535);
+
     let mut real = Vec::new();
     for entry in service.body.iter().filter(|it| it.is("real_server")) {
         let own = settings.inside(entry);

@@ -96,6 +96,7 @@ pub(crate) const VIRTUAL_SERVER: &[Keyword] = &[
             "sorry_server",
             "sorry_server_inhibit",
             "sorry_server_lvs_method",
+            "weight",
         ],
         Syntax::Values,
     ),
