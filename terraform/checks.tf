@@ -72,9 +72,10 @@ data "aws_ami_ids" "given" {
   }
 }
 
-# The machines of the cluster that run now, and those among them whose names are still in `nodes`.
+# The machines of the cluster that run now, and those among them whose names are still in `nodes`. The module's `Name` tags are
+# "CLUSTER NODE". That excludes most former existing nodes, which may have kept the cluster's tag.
 data "aws_instances" "running" {
-  for_each = { all = ["*"], staying = concat(["-"], [for name in keys(var.nodes) : "* ${name}"]) }
+  for_each = { all = ["* *"], staying = concat(["-"], [for name in keys(var.nodes) : "* ${name}"]) }
 
   instance_state_names = ["pending", "running"]
   filter {
@@ -89,7 +90,7 @@ data "aws_instances" "running" {
 
 # Those in autoscaling groups, and among them those that are to be.
 data "aws_instances" "healing" {
-  for_each = { all = ["*"], staying = concat(["-"], [for name in var.self_healing : "* ${name}"]) }
+  for_each = { all = ["* *"], staying = concat(["-"], [for name in var.self_healing : "* ${name}"]) }
 
   instance_state_names = ["pending", "running"]
   filter {
@@ -107,9 +108,14 @@ data "aws_instances" "healing" {
 }
 
 locals {
+  # Existing nodes have the cluster's tag for the rollout's policy, but no apply terminates them.
+  existing_ids = [for node in var.existing_nodes : node.instance_id]
+  running_ids  = { for kind, found in data.aws_instances.running : kind => setsubtract(found.ids, local.existing_ids) }
+  healing_ids  = { for kind, found in data.aws_instances.healing : kind => setsubtract(found.ids, local.existing_ids) }
+
   # Nodes that an apply would move into an autoscaling group, or out of it.
-  turning = length(var.self_healing) + length(data.aws_instances.healing["all"].ids) - 2 * length(data.aws_instances.healing["staying"].ids)
-  leaving = length(data.aws_instances.running["all"].ids) - length(data.aws_instances.running["staying"].ids)
+  turning = length(var.self_healing) + length(local.healing_ids.all) - 2 * length(local.healing_ids.staying)
+  leaving = length(local.running_ids.all) - length(local.running_ids.staying)
 
   zones = { for name in keys(local.roles) : name => data.aws_subnet.node[name].availability_zone }
   # By subnet: a node whose subnet was changed is where it was.
@@ -146,11 +152,11 @@ locals {
   package_architecture = try(regex("_(amd64|arm64)\\.deb$", local.enforced_package.url)[0], null)
 
   problems = concat(
-    length(data.aws_instances.running["all"].ids) == 0 || local.turning < 2 ? [] : [
+    length(local.running_ids.all) == 0 || local.turning < 2 ? [] : [
       "This apply would replace the instances of ${local.turning} nodes simultaneously, because self_healing changes for them. Change one node per apply, and wait until `vipward status` shows that node as ready. If EC2 is currently replacing an instance, wait until it has finished."
     ],
     local.leaving < 2 ? [] : [
-      "${local.leaving} of ${length(data.aws_instances.running["all"].ids)} running nodes are no longer in var.nodes, so this apply would terminate them simultaneously. Remove or rename one node per apply, and run vipward-configure on the other nodes after each apply: a cluster accepts one membership change at a time."
+      "${local.leaving} of ${length(local.running_ids.all)} running nodes are no longer in var.nodes, so this apply would terminate them simultaneously. Remove or rename one node per apply, and run vipward-configure on the other nodes after each apply: a cluster accepts one membership change at a time. If you have removed an instance from existing_nodes, remove its tag vipward:cluster."
     ],
     [
       for name, instance in data.aws_instance.existing :
@@ -267,7 +273,7 @@ check "key" {
 check "subnets" {
   assert {
     condition     = length(local.elsewhere) == 0
-    error_message = "Changing subnet_id does not move ${join(" and ", local.elsewhere)}, because a move requires a new instance with a different IP address. Replace one node at a time, and run vipward-configure on the other nodes after each replacement: terraform apply -replace='module.vipward.aws_network_interface.node[\"${try(local.elsewhere[0], "")}\"]'"
+    error_message = "Changing subnet_id does not move ${join(" and ", local.elsewhere)}, because a move requires a new instance with a different IP address. Replace one node at a time, and run vipward-configure on the other nodes after each replacement. Terminate the node's instance, and then run: terraform apply -replace='module.vipward.aws_network_interface.node[\"${try(local.elsewhere[0], "")}\"]'"
   }
 }
 

@@ -159,6 +159,16 @@ run "existing-instances" {
     target = module.vipward.data.aws_eip.existing
     values = { id = "eipalloc-0abc", public_ip = "198.51.100.9" }
   }
+
+  # The instances have the tag that the policy for a rollout requires, and are in their owner's Auto Scaling groups.
+  override_data {
+    target = module.vipward.data.aws_instances.running["all"]
+    values = { ids = ["i-0aaa", "i-0bbb", "i-0ccc"] }
+  }
+  override_data {
+    target = module.vipward.data.aws_instances.healing["all"]
+    values = { ids = ["i-0aaa", "i-0bbb", "i-0ccc"] }
+  }
 }
 
 run "arbiter" {
