@@ -156,7 +156,8 @@ locals {
       first_boot = true
       login      = var.session_manager
       tools      = node.role == "balancer"
-      setup      = compact([node.role == "balancer" ? trimspace(var.setup) : "", trimspace(node.setup)])
+      # A root module with CRLF line ends has them in its heredocs too.
+      setup = compact([for script in [node.role == "balancer" ? var.setup : "", node.setup] : trimspace(replace(script, "\r\n", "\n"))])
     })
   }
 

@@ -88,6 +88,22 @@ provider "aws" {
   skip_metadata_api_check     = true
 }
 
+run "setup_with_windows_line_ends" {
+  command = plan
+  variables {
+    setup = "echo one\r\necho two\r\n"
+    nodes = {
+      lb-a    = { subnet_id = "subnet-a", setup = "echo three\r\necho four\r\n" }
+      lb-b    = { subnet_id = "subnet-b" }
+      witness = { subnet_id = "subnet-c", role = "witness" }
+    }
+  }
+  assert {
+    condition     = strcontains(local.user_data["lb-a"], "echo one\necho two\n") && strcontains(local.user_data["lb-a"], "echo three\necho four\n")
+    error_message = "The shell would read a carriage return as part of each command."
+  }
+}
+
 run "people_log_in_by_session_manager" {
   command = plan
   variables {
