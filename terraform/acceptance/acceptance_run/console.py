@@ -3,9 +3,11 @@
 import contextlib
 import os
 import signal
+import time
 from types import FrameType
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+REMINDER_SECONDS = 50
 
 
 class Interrupted(BaseException):
@@ -15,6 +17,20 @@ class Interrupted(BaseException):
 def say(text: str) -> None:
     with contextlib.suppress(OSError):
         os.write(1, f"{text}\n".encode(errors="replace"))
+
+
+class Reminder:
+    """Shows that a long wait continues."""
+
+    def __init__(self, awaited: str) -> None:
+        self.awaited = awaited
+        self.started_at = self.printed_at = time.monotonic()
+
+    def print_if_due(self) -> None:
+        now = time.monotonic()
+        if now - self.printed_at >= REMINDER_SECONDS:
+            say(f"  still waiting for {self.awaited}, after {now - self.started_at:.0f} s")
+            self.printed_at = now
 
 
 class Signals:

@@ -4,6 +4,8 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
+from .console import Reminder
+
 T = TypeVar("T")
 
 
@@ -23,11 +25,13 @@ def require(condition: object, problem: str) -> None:
 def wait_for(what: str, attempt: Callable[[], T], seconds: float) -> T:
     """Repeats `attempt` until it no longer raises `Failed`."""
     deadline, pause = time.monotonic() + seconds, 0.5
+    reminder = Reminder(what)
     while True:
         try:
             return attempt()
         except Failed as problem:
             if time.monotonic() > deadline:
                 raise Failed(f"waited {seconds:.0f} s for {what}: {problem}") from problem
+        reminder.print_if_due()
         time.sleep(pause)
         pause = min(pause * 1.3, 3)

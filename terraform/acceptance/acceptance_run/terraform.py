@@ -9,13 +9,14 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from .console import say
+from .console import Reminder, say
 from .outcome import Failed, require
 from .workspace import MODULE, Workspace
 
 # These could redirect the state, or change what a command does.
 IGNORED = ("TF_CLI_ARGS", "TF_DATA_DIR", "TF_VAR_", "TF_WORKSPACE")
 STOP_SECONDS = 120
+POLL_SECONDS = 5
 
 
 class Stack:
@@ -87,10 +88,19 @@ class Stack:
                 pass_fds=[lock.fileno()], preexec_fn=lambda: fcntl.lockf(lock, fcntl.LOCK_EX),
             )  # fmt: skip
             try:
-                process.wait()
+                await_exit(process, log)
             finally:
                 stop(process)
         return process.returncode, log.read_bytes()[start:].decode(errors="replace")
+
+
+def await_exit(process: subprocess.Popen[bytes], log: Path) -> None:
+    reminder = Reminder(f"Terraform (see {log})")
+    while process.poll() is None:
+        try:
+            process.wait(POLL_SECONDS)
+        except subprocess.TimeoutExpired:
+            reminder.print_if_due()
 
 
 def stop(process: subprocess.Popen[bytes]) -> None:
