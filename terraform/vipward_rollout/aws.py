@@ -1,25 +1,27 @@
 """EC2 and Run Command, through the AWS CLI."""
 
-import contextlib
 import json
 import os
 import re
 import shlex
 import subprocess
 import tempfile
-import time
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from .model import Cluster, Failure, Instance, Json, Unreachable
+from .progress import Progress
 
 NODE_SCRIPT = Path(__file__).with_name("node.py")
-# A command that has not started within this time never runs.
+# Run Command tries to deliver a command for this time, plus the command's own time limit.
 DELIVERY_SECONDS = 60
-LONGEST_POLL_SECONDS = 5
+UNFINISHED_STATUSES = ("Pending", "Delayed", "InProgress", "Cancelling")
 BOOT_TIME = timedelta(minutes=15)
 # The CLI repeats throttled and failed requests with exponential backoff.
 RETRIES = {"AWS_RETRY_MODE": "standard", "AWS_MAX_ATTEMPTS": "10"}
+# These override the user's profile. `ApiError` finds the error code only in the legacy format.
+PRESENTATION = {"AWS_PAGER": "", "AWS_CLI_AUTO_PROMPT": "off", "AWS_CLI_ERROR_FORMAT": "legacy"}
 
 
 class ApiError(Failure):
@@ -29,28 +31,40 @@ class ApiError(Failure):
         self.code = found[1] if found else None
 
 
+@dataclass(frozen=True)
+class Command:
+    id: str
+    instance_id: str
+
+
 class Aws:
-    def __init__(self, program: str, cluster: Cluster) -> None:
-        self.program, self.cluster = program, cluster
+    def __init__(self, program: str, cluster: Cluster, progress: Progress) -> None:
+        self.program, self.cluster, self.progress = program, cluster, progress
         # Whether each instance is outdated, by ID.
         self.outdated: dict[str, bool] = {}
 
     def call(self, operation: str, **parameters: object) -> Json:
         with tempfile.TemporaryDirectory(prefix="vipward-rollout-") as directory:
-            request = Path(directory) / "request.json"
+            request, output, errors = (Path(directory) / name for name in ("request.json", "output", "errors"))
             request.write_text(json.dumps(parameters))
             options = ["--region", self.cluster.region, "--output", "json", "--cli-input-json", f"file://{request}"]
-            done = subprocess.run(
-                [self.program, *operation.split(), *options],
-                env=RETRIES | dict(os.environ) | {"AWS_PAGER": "", "AWS_CLI_AUTO_PROMPT": "off"},
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                text=True,
-            )
+            with output.open("wb") as stdout, errors.open("wb") as stderr:
+                process = subprocess.Popen(
+                    [self.program, *operation.split(), *options],
+                    env=RETRIES | dict(os.environ) | PRESENTATION,
+                    stdin=subprocess.DEVNULL,
+                    stdout=stdout,
+                    stderr=stderr,
+                )
 
-        if done.returncode:
-            raise ApiError(operation, done.stderr)
-        return dict(json.loads(done.stdout.strip() or "{}"))
+            try:
+                self.progress.await_exit(process)
+            finally:
+                process.kill()  # After an interruption, the CLI may still be running.
+
+            if process.returncode:
+                raise ApiError(operation, errors.read_text(errors="replace"))
+            return dict(json.loads(output.read_text().strip() or "{}"))
 
     # --- EC2 --------------------------------------------------------------------------------------
 
@@ -99,12 +113,14 @@ class Aws:
 
     def terminate(self, instance_id: str) -> None:
         self.call("ec2 terminate-instances", InstanceIds=[instance_id])
+
+    def await_termination(self, instance_id: str) -> None:
         self.call("ec2 wait instance-terminated", InstanceIds=[instance_id])
 
     # --- Run Command ------------------------------------------------------------------------------
 
-    def run(self, instance_id: str, request: str, arguments: Json, seconds: int) -> Json:
-        """Runs a request of node.py. SendCommand has no idempotency token, so every request is safe to repeat."""
+    def send(self, instance_id: str, request: str, arguments: Json, seconds: int) -> Command:
+        """Starts a request of node.py. SendCommand has no idempotency token, so every request is safe to repeat."""
         command = shlex.join(["python3", "-I", "-", request, json.dumps(arguments)])
         script = f"{command} <<'END_OF_SCRIPT'\n{NODE_SCRIPT.read_text()}END_OF_SCRIPT"
         try:
@@ -121,30 +137,22 @@ class Aws:
                 raise Unreachable(f"the SSM Agent of {instance_id} is not registered, or not running") from error
             raise
 
-        return read_result(self.await_invocation(instance_id, sent["Command"]["CommandId"], seconds))
+        return Command(sent["Command"]["CommandId"], instance_id)
 
-    def await_invocation(self, instance_id: str, command_id: str, seconds: int) -> Json:
-        started, pause = time.monotonic(), 0.5
-        while True:
-            time.sleep(pause)
-            pause = min(pause * 1.5, LONGEST_POLL_SECONDS)
-            waited = time.monotonic() - started
-            try:
-                invocation = self.call("ssm get-command-invocation", CommandId=command_id, InstanceId=instance_id)
-            except ApiError as error:
-                # The API is eventually consistent.
-                if error.code not in ("InvocationDoesNotExist", "InvalidInstanceId"):
-                    raise
-                invocation = {"Status": "Pending"}
+    def result(self, command: Command) -> Json | None:
+        """None while the command is unfinished, which includes the time for which its agent is offline."""
+        try:
+            invocation = self.call("ssm get-command-invocation", CommandId=command.id, InstanceId=command.instance_id)
+        except ApiError as error:
+            # The API is eventually consistent.
+            if error.code in ("InvocationDoesNotExist", "InvalidInstanceId"):
+                return None
+            raise
 
-            is_running = invocation["Status"] in ("InProgress", "Cancelling")
-            if not is_running and invocation["Status"] not in ("Pending", "Delayed"):
-                return invocation
+        return None if invocation["Status"] in UNFINISHED_STATUSES else read_result(invocation)
 
-            if waited > DELIVERY_SECONDS + (seconds if is_running else 0):
-                with contextlib.suppress(ApiError):
-                    self.call("ssm cancel-command", CommandId=command_id)
-                raise Unreachable(f"the SSM Agent of {instance_id} has not responded to command {command_id}")
+    def cancel(self, command: Command) -> None:
+        self.call("ssm cancel-command", CommandId=command.id)
 
 
 def read_result(invocation: Json) -> Json:

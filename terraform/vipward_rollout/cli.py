@@ -11,8 +11,11 @@ from pathlib import Path
 from . import decisions, state
 from .aws import Aws
 from .decisions import Action, Step
-from .model import Cluster, Failure, Files, Observation
+from .maintenance import Maintenance
+from .model import Change, Cluster, Failure, Files, Observation
 from .nodes import Nodes
+from .plans import Plans
+from .progress import Progress
 from .steps import Rollout
 from .terraform import Terraform
 
@@ -63,41 +66,59 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     return options
 
 
-def roll_out(options: argparse.Namespace, terraform: Terraform, connect: Callable[[Cluster], Aws]) -> None:
-    changes, interrupted = [], None
+def roll_out(
+    options: argparse.Namespace,
+    terraform: Terraform,
+    connect: Callable[[Cluster], Aws],
+    progress: Progress,
+    restored: Cluster | None = None,
+) -> None:
+    """`restored` is the cluster in which this run has just returned a node to service."""
+    plan, changes, interrupted = None, [], None
     if options.replace:
-        print("Checking that Terraform's plan is empty.", flush=True)
-        plan = terraform.plan()
-        cluster = state.find_cluster(plan.get("prior_state", {}), options.module)
-        changes = state.planned_changes(plan)
+        progress.begin("Checking that Terraform's plan is empty.")
+        plan = terraform.plan([])
+        cluster = state.find_cluster(plan.document.get("prior_state", {}), options.module)
+        changes = state.planned_changes(plan.document)
         interrupted = decisions.interrupted_node(cluster, changes)
         decisions.require_compatible_files(cluster, options.files)
     else:
+        progress.begin("Reading Terraform's state.")
         cluster = state.find_cluster(terraform.state(), options.module)
+    if restored:
+        decisions.require_same_cluster(restored, cluster)
 
-    print(f"Inspecting cluster {cluster.name} in {cluster.region}.", flush=True)
-    nodes = Nodes(connect(cluster), options.timeout)
+    progress.begin(f"Inspecting cluster {cluster.name} in {cluster.region}.")
+    nodes = Nodes(connect(cluster), progress, options.timeout)
     seen = observe(options, cluster, nodes)
     for name in cluster.nodes:
-        print(f"  {describe(cluster, seen, name)}", flush=True)
+        progress.print(f"  {describe(cluster, seen, name)}")
 
     if options.replace:
         steps = decisions.plan_replacement(cluster, seen, options.files, interrupted)
     else:
         steps = decisions.plan_update(cluster, seen)
-    unfinished = [] if interrupted else [change.address for change in changes]
-    print_plan(cluster, unfinished, steps, options.files)
+    plans = Plans(terraform, cluster, progress)
+    plans.preview([step.node for step in steps if step.action is Action.REPLACE])
+
+    # A return to service does not wait for an apply. The next plan includes that apply again.
+    is_restoring = steps[-1].action is Action.RESTORE
+    unfinished = [] if interrupted or is_restoring else [change.address for change in changes]
+    print_plan(cluster, unfinished, steps, plans.followers, options.files)
     if options.dry_run:
         return
     if not options.yes:
         confirm()
 
-    if unfinished:
-        print("Finishing the interrupted apply.", flush=True)
-        terraform.apply()
-    Rollout(cluster, nodes, terraform, options.files).carry_out(steps, seen)
-    if steps[-1].action is Action.RESTORE:
-        roll_out(options, terraform, connect)
+    maintenance = Maintenance(cluster, nodes, decisions.left_in_maintenance(seen))
+    with maintenance.watching():
+        if plan and unfinished:
+            progress.begin("Finishing the interrupted apply.")
+            terraform.apply(plan)
+        Rollout(cluster, nodes, maintenance, plans, options.files).carry_out(steps, seen)
+
+    if is_restoring:
+        roll_out(options, terraform, connect, progress, cluster)
     else:
         print_result(options, cluster, nodes)
 
@@ -105,6 +126,10 @@ def roll_out(options: argparse.Namespace, terraform: Terraform, connect: Callabl
 def observe(options: argparse.Namespace, cluster: Cluster, nodes: Nodes) -> Observation:
     """Waits for nodes that the apply has just added. A replacement waits in its own steps."""
     seen = nodes.observe()
+    # A new master that has died resembles a node that is still booting.
+    if decisions.plan_recall(cluster, seen):
+        return seen
+
     starting = decisions.starting_nodes(seen)
     if options.replace:
         is_added = decisions.has_layout_changed(cluster, seen) or not seen.statuses
@@ -128,12 +153,16 @@ def describe(cluster: Cluster, seen: Observation, name: str) -> str:
     return f"{name} ({identity}) {', and '.join(filter(None, facts)) or 'is up to date'}"
 
 
-def print_plan(cluster: Cluster, unfinished: list[str], steps: list[Step], files: Files | None) -> None:
+def print_plan(
+    cluster: Cluster, unfinished: list[str], steps: list[Step], followers: list[Change], files: Files | None
+) -> None:
     print("\nPlan:")
     for address in unfinished:
         print(f"  Finish the interrupted apply: update {address}")
     for number, step in enumerate(steps, 1):
         print(f"  {number}. {step.node}: {step.action.value}")
+    if followers:
+        print(f"These resources follow the instances, so Terraform will also:{decisions.listed(followers)}")
     if files and any(step.action in (Action.REPLACE, Action.JOIN) for step in steps):
         print(FILES_NOTICES[files])
         for group in cluster.groups:
@@ -153,6 +182,7 @@ def confirm() -> None:
 
 def print_result(options: argparse.Namespace, cluster: Cluster, nodes: Nodes) -> None:
     if options.replace:
+        nodes.progress.begin("Comparing the load balancers.")
         for name, status in nodes.observe(cluster.balancers).statuses.items():
             if status.has_drifted:
                 print(f"warning: {name} differs from the master; run `sudo vipward diff {name}` on the master.")
@@ -173,10 +203,10 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
     try:
-        aws = find_program("aws")
+        aws, progress = find_program("aws"), Progress()
         with tempfile.TemporaryDirectory(prefix="vipward-rollout-") as directory:
-            terraform = Terraform(find_program("terraform"), options.variables, Path(directory))
-            roll_out(options, terraform, lambda cluster: Aws(aws, cluster))
+            terraform = Terraform(find_program("terraform"), options.variables, Path(directory), progress)
+            roll_out(options, terraform, lambda cluster: Aws(aws, cluster, progress), progress)
     except Failure as failure:
         print(f"error: {failure}", file=sys.stderr)
         return 1

@@ -3,9 +3,10 @@
 from dataclasses import dataclass
 from enum import Enum
 
-from .model import Change, Cluster, Failure, Files, Group, Observation
+from .model import Change, Cluster, Failure, Files, Group, Instance, Observation, Pause
 
 README = "in the module's README"
+REVIEW_AGAIN = "Run this command again to review a new plan."
 
 
 class Action(Enum):
@@ -14,7 +15,7 @@ class Action(Enum):
     WAIT = "wait"
     REPLACE = "replace the instance"
     JOIN = "bring the instance into service"
-    RESTORE = "return to service, and take over from a faulty new master; then plan again"
+    RESTORE = "return to service, and take over from a faulty master; then plan again"
 
 
 @dataclass(frozen=True)
@@ -90,10 +91,45 @@ def unreachable(seen: Observation, node: str) -> Failure:
     )
 
 
+# --- nodes in maintenance -------------------------------------------------------------------------
+
+
+def left_in_maintenance(seen: Observation) -> dict[str, Pause]:
+    """The healthy nodes that an interrupted rollout has not returned to service."""
+    return {name: report.pause for name, report in seen.reports.items() if report.pause and report.pause != "fault"}
+
+
+def reason_to_recall(cluster: Cluster, seen: Observation, node: str) -> str | None:
+    """Why clients need a node that a rollout has put in maintenance. Uses only that node's own report."""
+    report = seen.reports.get(node)
+    if not report or not report.status or not report.pause:
+        return None
+
+    for group in cluster.groups:
+        view = report.status.groups.get(group.name)
+        if node not in group.candidates or not view:
+            continue
+
+        if view.master not in (node, *report.status.reachable_peers):
+            return f"group {group.name} has lost its master"
+        # During a load balancer's replacement, `faulty_successors` judges a master that is running.
+        if report.pause == "witness" and not view.served_by:
+            return f"no node serves group {group.name}"
+    return None
+
+
+def plan_recall(cluster: Cluster, seen: Observation) -> list[Step]:
+    """Ending an outage precedes all other steps and refusals."""
+    return [Step(Action.RESTORE, name) for name in left_in_maintenance(seen) if reason_to_recall(cluster, seen, name)]
+
+
 # --- the default pass -----------------------------------------------------------------------------
 
 
 def plan_update(cluster: Cluster, seen: Observation) -> list[Step]:
+    if recall := plan_recall(cluster, seen):
+        return recall
+
     require_same_arbiter(cluster, seen)
     for name in cluster.nodes:
         if name not in seen.reports:
@@ -142,7 +178,7 @@ def follows_instance(cluster: Cluster, change: Change) -> bool:
 
 def interrupted_node(cluster: Cluster, changes: list[Change]) -> str | None:
     """Requires an empty plan, apart from one interrupted replacement. Returns the node that Terraform has yet to launch."""
-    instances = {cluster.address("aws_instance.node", name): name for name in cluster.nodes}
+    instances = {cluster.instance_address(name): name for name in cluster.nodes}
     remaining = [change for change in changes if not follows_instance(cluster, change)]
     match remaining:
         case []:
@@ -152,24 +188,66 @@ def interrupted_node(cluster: Cluster, changes: list[Change]) -> str | None:
     raise unexpected(remaining)
 
 
-def require_only_replacement(cluster: Cluster, changes: list[Change], node: str) -> None:
-    """The plan was empty without `-replace`, so changes outside the module follow from the instance's new ID."""
+def require_empty_plan(cluster: Cluster, changes: list[Change], node: str) -> None:
+    """Before a node's replacement, the plan without `-replace` may at most launch that node."""
+    if interrupted_node(cluster, changes) not in (None, node):
+        raise unexpected(changes)
+
+
+def followers(cluster: Cluster, changes: list[Change], nodes: list[str]) -> list[Change]:
+    """The changes that accompany the replacement of these nodes. None may affect the cluster, or a different instance."""
+    instances = {cluster.instance_address(name) for name in nodes}
+    others = [change for change in changes if change.address not in instances]
+    refused = [
+        change
+        for change in others
+        if (change.module == cluster.module or change.type == "aws_instance") and not follows_instance(cluster, change)
+    ]
+    if refused:
+        raise unexpected(refused)
+    return others
+
+
+def require_approved(cluster: Cluster, changes: list[Change], node: str, approved: list[Change]) -> None:
+    """The user has approved the replacements together. One alone may merely update a resource that all would replace."""
+    actions = {change.address: (change.actions, ("update",)) for change in approved}
     others = [
         change
-        for change in changes
-        if (change.module == cluster.module or change.type == "aws_instance")
-        and change.address != cluster.address("aws_instance.node", node)
-        and not follows_instance(cluster, change)
+        for change in followers(cluster, changes, [node])
+        if change.actions not in actions.get(change.address, ())
     ]
     if others:
-        raise unexpected(others)
+        raise Failure(f"replacing {node} would now make changes that were not listed. {REVIEW_AGAIN}{listed(others)}")
+
+
+def require_same_cluster(inspected: Cluster, found: Cluster) -> None:
+    if (found.name, found.region) != (inspected.name, inspected.region):
+        raise Failure(
+            f"Terraform's state now has cluster {found.name} in {found.region}, but this rollout is for {inspected.name}"
+            f" in {inspected.region}. Select that cluster's workspace or backend, and run this command again."
+        )
+    if found != inspected:
+        raise Failure(f"an apply has changed cluster {inspected.name} during the rollout. {REVIEW_AGAIN}")
+
+
+def require_same_instance(node: str, inspected: Instance | None, found_id: str | None) -> None:
+    if found_id and not (inspected and inspected.id == found_id):
+        raise Failure(f"{node} now has the instance {found_id}, which this rollout has not inspected. {REVIEW_AGAIN}")
+
+
+def require_same_revision(checked: str, found: str) -> None:
+    if found != checked:
+        raise Failure(f"Terraform's state has changed since its plan was checked. {REVIEW_AGAIN}")
+
+
+def listed(changes: list[Change]) -> str:
+    return "".join(f"\n  {change}" for change in changes)
 
 
 def unexpected(changes: list[Change]) -> Failure:
-    listed = "".join(f"\n  {' and '.join(change.actions)} {change.address}" for change in changes)
     return Failure(
         "Terraform plans other changes. Apply them first, and pass the same -var and -var-file options to this"
-        f" command:{listed}"
+        f" command:{listed(changes)}"
     )
 
 
@@ -185,6 +263,9 @@ def require_compatible_files(cluster: Cluster, files: Files) -> None:
 
 
 def plan_replacement(cluster: Cluster, seen: Observation, files: Files, interrupted: str | None) -> list[Step]:
+    if recall := plan_recall(cluster, seen):
+        return recall
+
     outdated = [
         name
         for name in cluster.nodes

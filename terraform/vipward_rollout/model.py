@@ -25,6 +25,7 @@ class Node:
     interface_id: str
     # None for an existing instance, which the module does not manage.
     template_id: str | None
+    template_version: int | None
     is_self_healing: bool
 
 
@@ -60,6 +61,9 @@ class Cluster:
     def address(self, resource: str, node: str) -> str:
         return f'{self.module}.{resource}["{node}"]'.removeprefix(".")
 
+    def instance_address(self, node: str) -> str:
+        return self.address("aws_instance.node", node)
+
 
 @dataclass(frozen=True)
 class Change:
@@ -70,6 +74,9 @@ class Change:
     type: str
     actions: tuple[str, ...]
     is_tainted: bool = False
+
+    def __str__(self) -> str:
+        return f"{' and '.join(self.actions)} {self.address}"
 
 
 @dataclass(frozen=True)

@@ -139,8 +139,17 @@ def unfinished_boot_steps() -> list[str]:
 # --- requests that change nothing -----------------------------------------------------------------
 
 
-@exclusive()
-def inspect(tests_arbiter: bool) -> Json:
+def ping() -> None:
+    """Shows that the agent is online while a different request is running."""
+
+
+def inspect(tests_arbiter: bool, is_urgent: bool) -> Json:
+    """An urgent inspection does not wait for a request that is changing the node."""
+    with contextlib.nullcontext() if is_urgent else exclusive():
+        return report(tests_arbiter)
+
+
+def report(tests_arbiter: bool) -> Json:
     if tests_arbiter:
         # This renews the result in the status. Its exit code also depends on the peer, which may be down.
         execute("vipward", "check", "--cloud")
@@ -433,6 +442,7 @@ REQUESTS: dict[str, Callable[..., Json | None]] = {
     "configure": configure,
     "inspect": inspect,
     "pause": pause,
+    "ping": ping,
     "probe": probe,
     "resume": resume,
     "switch_over": switch_over,

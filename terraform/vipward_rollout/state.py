@@ -14,8 +14,7 @@ from .model import Change, Cluster, Failure, Group, Json, Node
 
 def find_cluster(state: Json, address: str | None) -> Cluster:
     """`address` selects a module if the state has several clusters."""
-    root = state.get("values", {}).get("root_module", {})
-    found = {module.get("address", ""): module for module in modules(root) if is_cluster(module)}
+    found = cluster_modules(state)
     if not found:
         raise Failure("Terraform's state has no vipward cluster. Run this command in your root module, after an apply.")
 
@@ -24,6 +23,17 @@ def find_cluster(state: Json, address: str | None) -> Cluster:
     if address not in found:
         raise Failure(f"select a cluster with --module. Terraform's state has: {', '.join(found)}")
     return read_cluster(found[address])
+
+
+def instance_id(state: Json, cluster: Cluster, node_name: str) -> str | None:
+    """The instance that Terraform has recorded for a node."""
+    instances = resources(cluster_modules(state)[cluster.module], "aws_instance", "node")
+    return instances.get(node_name, {}).get("id")
+
+
+def cluster_modules(state: Json) -> dict[str, Json]:
+    root = state.get("values", {}).get("root_module", {})
+    return {module.get("address", ""): module for module in modules(root) if is_cluster(module)}
 
 
 def modules(module: Json) -> Iterator[Json]:
@@ -65,6 +75,7 @@ def read_cluster(module: Json) -> Cluster:
             is_witness=entry["role"] == "witness",
             interface_id=entry["network_interface_id"],
             template_id=templates.get(entry["name"], {}).get("id"),
+            template_version=templates.get(entry["name"], {}).get("latest_version"),
             is_self_healing=entry["name"] in self_healing,
         )
         for entry in settings["nodes"]

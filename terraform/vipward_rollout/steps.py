@@ -3,20 +3,16 @@
 import contextlib
 from collections.abc import Callable, Iterator
 
-from . import decisions, state
+from . import decisions
 from .decisions import Action, Step
-from .model import Cluster, Failure, Files, Group, Instance, Observation, Pause, Unreachable
-from .nodes import Nodes, announce, attempts
-from .terraform import Terraform
+from .maintenance import Maintenance
+from .model import Cluster, Failure, Files, Group, Instance, Observation, Unreachable
+from .nodes import Nodes
+from .plans import Plans
 
 # The time that a voter has to return, for example from its voting delay, before a replacement is refused.
 SETTLING_SECONDS = 30
 REPAIR_ADVICE = "Fix the cause, or revert the change and apply. Then run this command again."
-PAUSE_REASONS = {
-    "witness": "until the witness is back",
-    "replacement": "until its replacement",
-    "fault": "because it is faulty",
-}
 
 
 class SiteFailure(Failure):
@@ -34,8 +30,11 @@ def recovering(failure: Failure) -> Iterator[None]:
 
 
 class Rollout:
-    def __init__(self, cluster: Cluster, nodes: Nodes, terraform: Terraform, files: Files | None) -> None:
-        self.cluster, self.nodes, self.terraform, self.files = cluster, nodes, terraform, files
+    def __init__(
+        self, cluster: Cluster, nodes: Nodes, maintenance: Maintenance, plans: Plans, files: Files | None
+    ) -> None:
+        self.cluster, self.nodes, self.maintenance, self.plans = cluster, nodes, maintenance, plans
+        self.files, self.progress = files, nodes.progress
 
     def carry_out(self, steps: list[Step], planned_from: Observation) -> None:
         ranks = {name: decisions.master_rank(self.cluster, planned_from, name) for name in self.cluster.nodes}
@@ -50,10 +49,10 @@ class Rollout:
                     continue
 
             del remaining[0]
-            print(f"[{len(steps) - len(remaining)}/{len(steps)}] {step.node}: {step.action.value}", flush=True)
-            self.take(step)
+            self.progress.begin(f"[{len(steps) - len(remaining)}/{len(steps)}] {step.node}: {step.action.value}")
+            self.take(step, planned_from)
 
-    def take(self, step: Step) -> None:
+    def take(self, step: Step, planned_from: Observation) -> None:
         match step.action:
             case Action.UPDATE:
                 self.configure(step.node)
@@ -64,7 +63,7 @@ class Rollout:
             case Action.WAIT:
                 self.nodes.wait(step.node)
             case Action.REPLACE:
-                self.replace(step.node)
+                self.replace(step.node, planned_from.instances.get(step.node))
             case Action.JOIN:
                 self.join(step.node)
             case Action.RESTORE:
@@ -78,65 +77,70 @@ class Rollout:
 
     # --- the old instance -------------------------------------------------------------------------
 
-    def replace(self, node: str) -> None:
-        former = self.nodes.instances.get(node)
-        is_self_healing = self.cluster.nodes[node].is_self_healing
-        is_in_state = not is_self_healing and self.plan(node)
-
+    def replace(self, node: str, inspected: Instance | None) -> None:
         try:
-            if former:
+            replacement = self.plans.prepare(node, inspected)
+            self.nodes.find_instances()
+            if former := self.nodes.instances.get(node):
+                decisions.require_same_instance(node, inspected, former.id)
                 self.retire(node)
-            # An instance is also missing from the state if Terraform was killed during its launch.
-            if former and not is_in_state:
-                announce(node, f"terminating {former.id}")
-                self.nodes.aws.terminate(former.id)
-            if not is_self_healing:
-                announce(node, "terraform apply")
-                self.terraform.apply()
+
+            # The drain may have taken minutes.
+            self.plans.require_current(replacement)
+            if former:
+                self.terminate(node, former)
+
+            if replacement.plan:
+                self.progress.announce(node, "terraform apply")
+                # The provider retries a launch in a zone without capacity for much longer.
+                with self.maintenance.limited_to(self.nodes.timeout):
+                    self.plans.terraform.apply(replacement.plan)
         except Failure as failure:
+            self.maintenance.recall_needed_nodes()
             if self.cluster.nodes[node].is_witness:
                 with recovering(failure):
                     self.resume_standby()
-            if self.nodes.observe([node]).paused("replacement"):
+            if node in self.maintenance.paused_for("replacement"):
                 with recovering(failure):
                     self.restore(node)
             raise
 
         self.join(node, former)
 
-    def plan(self, node: str) -> bool:
-        """Saves the plan that replaces the node. Returns whether that plan terminates an instance."""
-        address = self.cluster.address("aws_instance.node", node)
-        announce(node, f"terraform plan -replace='{address}'")
-        changes = state.planned_changes(self.terraform.plan(address))
-        decisions.require_only_replacement(self.cluster, changes, node)
-
-        for change in changes:
-            if change.module != self.cluster.module:
-                announce(node, f"the apply will also {' and '.join(change.actions)} {change.address}")
-        return any(change.address == address and "delete" in change.actions for change in changes)
-
     def retire(self, node: str) -> None:
-        """Returns once the node has no clients, and the cluster does not depend on it."""
+        """Returns once the node has no clients."""
         seen = self.require_none(node, decisions.missing_voters)
 
         if self.cluster.nodes[node].is_witness:
             if standby := decisions.standby_to_pause(self.cluster, seen, node):
-                self.pause(standby, "witness")
-        elif seen.peers_that_reach(node):
+                self.maintenance.begin(standby, "witness")
+        elif peers := seen.peers_that_reach(node):
             is_master = decisions.mastered_groups(self.cluster, seen, node)
             own = self.nodes.observe([node])
             if is_master or not decisions.problem(own, node):
                 self.promote_successors(node, seen)
-                self.pause(node, "replacement")
+                self.maintenance.begin(node, "replacement")
             elif not decisions.in_maintenance(own):
-                self.pause(node, "fault")
+                self.pause_faulty(node, peers[0])
             self.drain(node)
 
+    def terminate(self, node: str, instance: Instance) -> None:
+        """Terraform would launch the new instance first, if any dependent resource has `create_before_destroy`."""
         self.require_none(node, decisions.termination_obstacles)
+        self.require_not_recalled(node)
+
+        self.progress.announce(node, f"terminating {instance.id}")
+        self.nodes.aws.terminate(instance.id)
+        self.maintenance.forget(node)
+        self.nodes.aws.await_termination(instance.id)
+
+    def require_not_recalled(self, node: str) -> None:
+        if node in self.maintenance.recalled:
+            raise Failure(f"the master has failed while {node} was in maintenance.\n{REPAIR_ADVICE}")
 
     def require_none(self, node: str, obstacles: Callable[[Cluster, Observation, str], list[str]]) -> Observation:
-        for _ in attempts(min(SETTLING_SECONDS, self.nodes.timeout)):
+        self.progress.announce(node, "checking the other voters")
+        for _ in self.progress.attempts(min(SETTLING_SECONDS, self.nodes.timeout)):
             seen = self.observe_others(node)
             if not (reasons := obstacles(self.cluster, seen, node)):
                 return seen
@@ -144,24 +148,24 @@ class Rollout:
             "\n  ".join([f"it is not safe to terminate {node}. Fix this, and run the command again:", *reasons])
         )
 
-    def pause(self, node: str, reason: Pause) -> None:
-        announce(node, f"vipward maintenance on, {PAUSE_REASONS[reason]}")
+    def pause_faulty(self, node: str, peer: str) -> None:
         try:
-            self.nodes.run(node, "pause", reason=reason)
+            self.maintenance.begin(node, "fault")
         except Unreachable:
             # A faulty image may run vipward without an SSM Agent.
-            if reason != "fault":
-                raise
-            if peers := self.observe_others(node).peers_that_reach(node):
-                self.nodes.run(peers[0], "begin_maintenance", target=node)
+            self.maintenance.forget(node)
+            self.nodes.run(peer, "begin_maintenance", target=node)
 
-    def resume(self, node: str) -> None:
-        announce(node, "vipward maintenance off")
-        self.nodes.run(node, "resume", seconds=self.nodes.timeout)
+    def exclude(self, node: str) -> None:
+        """Keeps a faulty new node from becoming master. A dead node gets no request."""
+        if peers := self.observe_others(node).peers_that_reach(node):
+            self.pause_faulty(node, peers[0])
+        self.maintenance.forget(node)
 
     def drain(self, node: str) -> None:
         def draining() -> list[tuple[int, int]]:
             seen = self.nodes.observe()
+            self.require_not_recalled(node)
             if decisions.faulty_successors(self.cluster, seen, node):
                 raise Failure(f"the new master has failed while {node} was draining.")
             statuses = seen.statuses.values()
@@ -169,8 +173,8 @@ class Rollout:
 
         if drains := draining():
             counts, seconds = zip(*drains)
-            announce(node, f"draining {sum(counts)} connections, for up to {max(seconds)} s")
-            if all(draining() for _ in attempts(max(seconds) + self.nodes.timeout)):
+            self.progress.announce(node, f"draining {sum(counts)} connections, for up to {max(seconds)} s")
+            if all(draining() for _ in self.progress.attempts(max(seconds) + self.nodes.timeout)):
                 raise Failure(f"{node} still serves connections after its drain time; see `sudo vipward status`.")
 
     # --- the new master ---------------------------------------------------------------------------
@@ -197,14 +201,18 @@ class Rollout:
                     former = seen.master(group)
                     self.switch_over(group, former if former and former != successor else node, force=True)
                 for successor in sorted(set(successors.values())):
-                    self.pause(successor, "fault")
+                    self.exclude(successor)
 
     def restore(self, node: str) -> None:
         """Returns an old node to service, and lets it take over from a faulty new master."""
+        if decisions.reason_to_recall(self.cluster, self.nodes.observe([node], is_urgent=True), node):
+            self.maintenance.end(node)
+            return
+
         seen = self.nodes.observe()
         faulty = decisions.faulty_successors(self.cluster, seen, node)
-        if node in seen.paused("replacement"):
-            self.resume(node)
+        if node in decisions.left_in_maintenance(seen):
+            self.maintenance.end(node)
 
         for group in faulty:
             self.switch_over(group, node, force=True)
@@ -219,10 +227,10 @@ class Rollout:
                     self.switch_over(group, master, force=True)
 
         for master in sorted(set(faulty.values())):
-            self.pause(master, "fault")
+            self.exclude(master)
 
     def switch_over(self, group: Group, to: str, *, force: bool) -> None:
-        announce(to, f"vipward switchover {group.name} --to {to}" + (" --force" if force else ""))
+        self.progress.announce(to, f"vipward switchover {group.name} --to {to}" + (" --force" if force else ""))
         self.nodes.run(to, "switch_over", group=group.name, to=to, force=force)
 
     def require_probe(self, group: Group, master: str) -> None:
@@ -230,7 +238,7 @@ class Rollout:
         observers = sorted(self.cluster.nodes.keys() - {master}, key=lambda name: (name in group.candidates, name))
         reasons = []
         for observer in observers:
-            announce(observer, f"probing the VIP of group {group.name}")
+            self.progress.announce(observer, f"probing the VIP of group {group.name}")
             try:
                 result = self.nodes.run(observer, "probe", group=group.name, seconds=self.nodes.timeout)
             except Unreachable as failure:
@@ -253,6 +261,7 @@ class Rollout:
         is_witness = self.cluster.nodes[node].is_witness
         try:
             self.nodes.await_boot(node, former)
+            self.progress.announce(node, "joining the cluster")
             self.nodes.run(node, "adopt_files", files=self.files, seconds=self.nodes.timeout)
             if is_witness:
                 self.resume_standby()
@@ -273,8 +282,8 @@ class Rollout:
         for group in decisions.mastered_groups(self.cluster, seen, node):
             if healthy := [name for name in group.candidates if name != node and not decisions.problem(seen, name)]:
                 self.switch_over(group, healthy[0], force=True)
-        self.pause(node, "fault")
+        self.exclude(node)
 
     def resume_standby(self) -> None:
-        for name in self.nodes.observe(self.cluster.balancers).paused("witness"):
-            self.resume(name)
+        for name in self.maintenance.paused_for("witness"):
+            self.maintenance.end(name)

@@ -4,24 +4,11 @@ import itertools
 import unittest
 from unittest import mock
 
-from rollout_model import ARBITER, FAILS_CHECK, FAILS_PROBE, UNBOOTABLE, Killed, World
+from rollout_model import ARBITER, FAILS_CHECK, FAILS_PROBE, LAYOUTS, MODULE, UNBOOTABLE, Killed, World, with_image
 from vipward_rollout import state
 from vipward_rollout.model import Failure
 
 SETTING = "[limits]\nrepairs = 5\n"
-LAYOUTS = {
-    "witness": {},
-    "arbiter": {"names": ("lb-a", "lb-b"), "settings": ARBITER},
-    "self-healing": {"self_healing": ("lb-a", "lb-b", "witness")},
-    "active-active": {"masters": {"one": "lb-a", "two": "lb-b"}},
-    "three load balancers": {"names": ("lb-a", "lb-b", "lb-c")},
-}
-
-
-def with_image(image, layout="witness"):
-    world = World(**LAYOUTS[layout])
-    world.image = image
-    return world
 
 
 class DefaultPass(unittest.TestCase):
@@ -108,7 +95,7 @@ class Refusals(unittest.TestCase):
         self.assert_refused(world, world.replace(), "--files master")
 
     def test_the_plan_must_be_empty(self):
-        for change in (("aws_eip.own", ["update"]), ('aws_instance.node["lb-a"]', ["delete", "create"])):
+        for change in (("aws_eip.own", ["update"]), (f'{MODULE}.aws_instance.node["lb-a"]', ["delete", "create"])):
             world = with_image("new")
             world.other_changes = [change]
             self.assert_refused(world, world.replace(), change[0])
@@ -169,7 +156,9 @@ class Replacement(unittest.TestCase):
 
     def test_a_change_that_appears_during_the_rollout_is_not_applied(self):
         world = with_image("new")
-        world.await_boot = lambda *_, **__: world.other_changes.append(("aws_launch_template.node", ["update"]))
+        world.await_boot = lambda *_, **__: world.other_changes.append(
+            (f"{MODULE}.aws_launch_template.node", ["update"])
+        )
         self.assertIn("aws_launch_template", world.replace())
         self.assertEqual(world.targets("apply"), [])
 

@@ -5,6 +5,7 @@ import contextlib
 import io
 import itertools
 import json
+import sys
 import tempfile
 import unittest
 from pathlib import Path
@@ -12,9 +13,10 @@ from subprocess import CompletedProcess
 from unittest import mock
 
 from rollout_model import simulated_time
-from vipward_rollout import cli, node
+from vipward_rollout import cli, commands, node, progress
 from vipward_rollout.aws import NODE_SCRIPT, ApiError, Aws
 from vipward_rollout.model import Failure, Unreachable
+from vipward_rollout.terraform import Terraform
 
 SENT = {"Command": {"CommandId": "c"}}
 
@@ -41,13 +43,15 @@ class Options(unittest.TestCase):
 class AwsResults(unittest.TestCase):
     def respond(self, *responses):
         """The last response is repeated."""
-        self.aws = Aws("aws", None)
+        self.aws = Aws("aws", None, None)
         self.aws.call = mock.Mock(side_effect=itertools.chain(responses, itertools.repeat(responses[-1])))
 
     def run_command(self, *responses):
         self.respond(*responses)
-        with simulated_time():
-            return self.aws.run("i-1", "wait", {}, 100)
+        with simulated_time(), contextlib.redirect_stdout(io.StringIO()), mock.patch.object(commands, "Pings") as pings:
+            pings.return_value.silence.return_value = 0
+            command = self.aws.send("i-1", "wait", {}, 100)
+            return commands.await_result(self.aws, progress.Progress(), command, 100, 30)
 
     def test_a_delayed_result_is_awaited(self):
         delays = [error("InvocationDoesNotExist"), *map(invocation, ("Pending", "Delayed", "InProgress"))]
@@ -76,6 +80,52 @@ class AwsResults(unittest.TestCase):
                 {"Key": "aws:ec2launchtemplate:version", "Value": version},
             ]
             self.assertEqual(self.aws.is_outdated({"InstanceId": version, "Tags": tags}, "lt"), is_outdated)
+
+
+class Programs(unittest.TestCase):
+    """The adapters run a script in place of Terraform or the AWS CLI."""
+
+    def setUp(self) -> None:
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.screen = self.enterContext(contextlib.redirect_stdout(io.StringIO()))
+        self.progress = progress.Progress()
+
+        program = str(self.directory / "program")
+        self.aws = Aws(program, mock.Mock(region="eu-west-1"), self.progress)
+        self.terraform = Terraform(program, [], self.directory, self.progress)
+
+    def install(self, script: str) -> None:
+        (self.directory / "program").write_text(f"#!{sys.executable} -IS\nimport os, sys, time\n{script}\n")
+        (self.directory / "program").chmod(0o755)
+
+    def test_a_slow_program_suspends_neither_the_reminders_nor_the_watcher(self) -> None:
+        self.enterContext(mock.patch.multiple(progress, RETRY_SECONDS=0.01, REMINDER_SECONDS=0))
+        self.install("time.sleep(0.2); print('{}')")
+
+        for name, wait in (("lock", self.terraform.state), ("termination", lambda: self.aws.await_termination("i-1"))):
+            self.progress.watcher = mock.Mock()
+            self.progress.begin(name)
+            wait()
+            self.assertRegex(self.screen.getvalue(), f"still waiting after .* s: {name}")
+            self.progress.watcher.assert_called()
+
+    def test_the_error_format_of_the_profile_hides_no_code(self) -> None:
+        self.enterContext(mock.patch.dict("os.environ", AWS_CLI_ERROR_FORMAT="json"))
+        formats = {"legacy": "An error occurred (InvalidInstanceId)", "json": '{"Code": "InvalidInstanceId"}'}
+        self.install(f"sys.exit({formats}[os.environ['AWS_CLI_ERROR_FORMAT']])")
+        self.assertRaises(Unreachable, self.aws.send, "i-1", "ping", {}, 30)
+
+    def test_a_later_plan_does_not_overwrite_an_earlier_one(self) -> None:
+        self.install("print('{}')")
+        self.assertNotEqual(self.terraform.plan([]).path, self.terraform.plan(["aws_instance.node"]).path)
+
+    def test_the_revision_identifies_the_state_and_its_last_write(self) -> None:
+        revisions = set()
+        for lineage, serial in (("staging", 1), ("staging", 2), ("prod", 1)):
+            output = "Warning: a wrapper\n" + json.dumps({"lineage": lineage, "serial": serial}, indent=2)
+            self.install(f"print({output!r})")
+            revisions.add(self.terraform.revision())
+        self.assertEqual(len(revisions), 3)
 
 
 class NodeScript(unittest.TestCase):
@@ -140,6 +190,12 @@ class NodeScript(unittest.TestCase):
 
                 admissions = [] if is_consistent else ["vipward admit lb-a"]
                 self.assertEqual(self.commands, ["vipward maintenance off", *admissions])
+
+    def test_only_an_urgent_inspection_overtakes_a_change(self) -> None:
+        with node.exclusive():
+            self.assertIn("error", node.respond("inspect", {"tests_arbiter": False, "is_urgent": False}))
+            self.assertIn("result", node.respond("inspect", {"tests_arbiter": False, "is_urgent": True}))
+            self.assertIn("result", node.respond("ping", {}))
 
     def test_only_new_requests_pass_the_probe(self):
         group = {"name": "web", "master": "lb-b", "probe": {"state": "passing", "reason": None}}
