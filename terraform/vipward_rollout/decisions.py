@@ -235,6 +235,13 @@ def require_same_instance(node: str, inspected: Instance | None, found_id: str |
         raise Failure(f"{node} now has the instance {found_id}, which this rollout has not inspected. {REVIEW_AGAIN}")
 
 
+def require_attached(node: str, inspected: Instance | None, attached: Instance | None) -> None:
+    """The saved plan would terminate the inspected instance without any check, if EC2 merely failed to list it."""
+    require_same_instance(node, inspected, attached.id if attached else None)
+    if inspected and not attached:
+        raise Failure(f"{node} no longer has the instance {inspected.id}. {REVIEW_AGAIN}")
+
+
 def require_same_revision(checked: str, found: str) -> None:
     if found != checked:
         raise Failure(f"Terraform's state has changed since its plan was checked. {REVIEW_AGAIN}")

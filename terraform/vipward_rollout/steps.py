@@ -77,12 +77,13 @@ class Rollout:
 
     # --- the old instance -------------------------------------------------------------------------
 
-    def replace(self, node: str, inspected: Instance | None) -> None:
+    def replace(self, node: str, former: Instance | None) -> None:
+        """`former` is the instance that the user saw in the plan."""
         try:
-            replacement = self.plans.prepare(node, inspected)
+            replacement = self.plans.prepare(node, former)
             self.nodes.find_instances()
-            if former := self.nodes.instances.get(node):
-                decisions.require_same_instance(node, inspected, former.id)
+            decisions.require_attached(node, former, self.nodes.instances.get(node))
+            if former:
                 self.retire(node)
 
             # The drain may have taken minutes.

@@ -75,6 +75,12 @@ class Approval(unittest.TestCase):
             self.assertIn("i-other", world.replace())
         self.assertEqual(world.targets("pause"), [])
 
+    def test_terraform_does_not_terminate_an_instance_that_ec2_omits(self) -> None:
+        world = with_image("new")
+        world.events["wait", "lb-a"] = lambda: setattr(world, "instances", dict)
+        self.assertIn("lb-b no longer has the instance i-1", world.replace())
+        self.assertEqual(world.history[-1], ("wait", "lb-a"))
+
     def test_the_first_screen_lists_the_resources_that_follow_an_instance(self) -> None:
         for options in (["--dry-run"], []):
             world = with_image("new")
