@@ -111,11 +111,11 @@ class Machine:
             return
         if orderly:
             self.container.shut_down()
+        self.is_on = False
         # The link goes first, so that a machine without power resets no connection.
         run("ip", "link", "delete", self.link)
         self.container.cut_power()
         delete_namespace(self.link)
-        self.is_on = False
 
     def remove(self, logs: Path) -> None:
         self.stop(orderly=False)

@@ -2,6 +2,8 @@
 
 import signal
 import socket
+import time
+from collections import Counter
 
 from deployment import (
     BAD_GATEWAY,
@@ -109,7 +111,7 @@ def require_drain(cluster, rollout, master):
     def inspections():
         return len(cluster.lab.gateway.run_command.invocations)
 
-    wait_until("the master's turn begins", lambda: has_printed(f"{master}: terraform plan"), within=900)
+    wait_until("the master's turn begins", lambda: has_printed(f"{master}: checking that Terraform"), within=900)
     with (
         inside(INTERNET),
         socket.create_connection((cluster.outputs["elastic_ips"]["web/public"]["ip"], 80), 10) as connection,
@@ -167,6 +169,32 @@ def the_old_master_returns_if_the_new_one_fails_during_the_drain(lab):
         cluster.require_undisturbed(2, 4, 1, may_page=True)
 
 
+def the_old_master_returns_if_the_new_one_loses_power_during_the_drain(lab):
+    with deployed(lab) as cluster:
+        before, (master, standby) = cluster.instances(), cluster.roles()
+        cluster.apply(ami_id=SECOND)
+        lost_at = []
+
+        def cut_the_power(instance, comment):
+            is_draining = f"{master}: vipward maintenance on" in cluster.output() and comment.endswith("inspect")
+            if instance == before[master] and is_draining and not lost_at:
+                lost_at.append(time.monotonic())
+                cluster.machine(standby).stop(orderly=False)
+
+        lab.gateway.run_command.observer = cut_the_power
+        rollout = cluster.start_rollout("--yes", "--replace", "--files", "image")
+        wait_until("the new master loses power", lambda: lost_at or rollout.poll() is not None, within=900)
+        demand(lost_at, cluster.output())
+
+        wait_until("the old master serves", lambda: cluster.releases() == {1}, within=600)
+        outage = time.monotonic() - lost_at[0]
+        print(f"   the old master served again after {outage:.0f} s", flush=True)
+        demand(outage < 120, f"the outage lasted {outage:.0f} s:\n{cluster.output()}")
+
+        demand("the master has failed" in cluster.finish(code=1), cluster.output())
+        require_replaced(cluster, before, standby)
+
+
 def self_healing_nodes_with_an_arbiter_get_the_files_of_the_master(lab):
     names = ["lb-a", "lb-b"]
     with deployed(lab, nodes=nodes(*names), arbiter={"kind": "s3"}, self_healing=names) as cluster:
@@ -197,9 +225,9 @@ def self_healing_nodes_with_an_arbiter_get_the_files_of_the_master(lab):
 
 
 def replace_with_kills(cluster, files):
-    """Each run is killed at the first command or termination that no earlier run has reached."""
+    """Each run is killed at the first command, termination or launch that no earlier run has reached."""
     gateway, reached = cluster.lab.gateway, set()
-    terminations = []
+    counts = Counter()
 
     def kill_once(*step):
         if step not in reached:
@@ -208,17 +236,17 @@ def replace_with_kills(cluster, files):
 
     def on_command(instance, comment):
         # A kill during these leaves the same cluster as a kill during the previous step.
-        if not comment.endswith(("inspect", "wait", "await_boot")):
+        if not comment.endswith(("inspect", "ping", "wait", "await_boot")):
             kill_once(instance, comment)
 
     def on_action(action):
-        if action == "TerminateInstances":
-            terminations.append(action)
-            kill_once(action, len(terminations))
+        if action in ("TerminateInstances", "RunInstances"):
+            counts[action] += 1
+            kill_once(action, counts[action])
 
     gateway.run_command.observer, gateway.observer = on_command, on_action
     while cluster.start_rollout("--yes", "--replace", "--files", files).wait(1800) == -signal.SIGKILL:
-        demand(len(terminations) <= len(cluster.inputs["nodes"]), "a node was replaced twice")
+        demand(max(counts.values(), default=0) <= len(cluster.inputs["nodes"]), "a node was replaced twice")
     gateway.run_command.observer = gateway.observer = lambda *_: None
     cluster.finish()
 
@@ -242,6 +270,7 @@ ALL = [
     changes_roll_out_on_a_cluster_from_the_previous_module,
     bad_images_never_take_the_last_good_node,
     the_old_master_returns_if_the_new_one_fails_during_the_drain,
+    the_old_master_returns_if_the_new_one_loses_power_during_the_drain,
     self_healing_nodes_with_an_arbiter_get_the_files_of_the_master,
     a_rollout_that_is_killed_at_each_step_resumes,
 ]

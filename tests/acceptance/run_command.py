@@ -5,7 +5,8 @@ Its behaviour follows the API reference for SendCommand and GetCommandInvocation
 
 - From version 3.3.40.0, the agent receives commands through Session Manager's channel, with the same permissions.
 - SendCommand fails with InvalidInstanceId until the agent has registered. A command for an agent that has since gone
-  offline is accepted, but not delivered.
+  offline is accepted, but not delivered. As "Understanding command statuses" describes, it remains InProgress until its
+  time limits expire, and so does a command whose machine loses power.
 - GetCommandInvocation is eventually consistent, has no output before the command ends, and truncates that output.
 
 The delays and the share of throttled calls are arbitrary.
@@ -38,6 +39,7 @@ class RunCommand:
         self.cloud, self.is_connected = cloud, is_connected
         # Everything that Systems Manager would store, by command ID.
         self.invocations: dict[str, dict[str, Any]] = {}
+        self.deadlines: dict[str, float] = {}
         self.invisible: set[str] = set()
         self.registered: set[str] = set()
         self.calls = itertools.count(1)
@@ -78,12 +80,13 @@ class RunCommand:
             "ResponseCode": -1,
             "StandardOutputContent": "",
             "StandardErrorContent": "",
-        } | status("InProgress" if is_online else "Delayed")
+        } | status("InProgress")
         if len(self.invocations) % INVISIBLE_EVERY == 1:
             self.invisible.add(command)
 
+        seconds = int(parameters.get("executionTimeout", [3600])[0])
+        self.deadlines[command] = time.monotonic() + request.get("TimeoutSeconds", 3600) + seconds
         if is_online:
-            seconds = int(parameters.get("executionTimeout", [3600])[0])
             threading.Thread(target=execute, args=(machine, script, seconds, invocation), daemon=True).start()
         self.observer(instance, invocation["Comment"])
         return {"Command": {"CommandId": command, "Status": "Pending"}}
@@ -93,7 +96,11 @@ class RunCommand:
         if command in self.invisible or self.invocations.get(command, {}).get("InstanceId") != request["InstanceId"]:
             self.invisible.discard(command)
             raise Refused("InvocationDoesNotExist")
-        return self.invocations[command]
+
+        invocation = self.invocations[command]
+        if invocation["Status"] == "InProgress" and time.monotonic() > self.deadlines[command]:
+            invocation |= status("TimedOut")
+        return invocation
 
     def cancel(self, request: dict[str, str]) -> dict[str, Any]:
         self.invocations[request["CommandId"]] |= status("Cancelled")
@@ -118,6 +125,9 @@ def execute(machine: Machine, script: str, seconds: int, invocation: dict[str, A
         )
     except subprocess.TimeoutExpired:
         invocation |= status("TimedOut")
+        return
+
+    if not machine.is_on:
         return
 
     invocation |= status("Failed" if done.returncode else "Success") | {
