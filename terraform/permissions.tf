@@ -116,8 +116,8 @@ resource "aws_iam_role_policy" "login" {
 }
 
 data "aws_iam_policy_document" "login" {
-  # checkov:skip=CKV_AWS_111:These actions know no resources.
-  # checkov:skip=CKV_AWS_356:These actions know no resources.
+  # checkov:skip=CKV_AWS_111:Only UpdateInstanceInformation accepts a resource, the instance, whose ARN is unknown before its launch.
+  # checkov:skip=CKV_AWS_356:Only UpdateInstanceInformation accepts a resource, the instance, whose ARN is unknown before its launch.
   statement {
     sid = "LetPeopleIn"
     actions = [
