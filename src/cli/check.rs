@@ -347,6 +347,11 @@ async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
 
     let problems = cloud.full_preflight().await;
     cloud.preflight_findings(problems).iter().for_each(|finding| findings.cloud(finding));
+    cloud
+        .fencing_findings(&identified.config)
+        .await
+        .iter()
+        .for_each(|finding| findings.cloud(finding));
     for found in cloud.discover().await {
         findings.good(format_args!("cloud: {found}"));
     }

@@ -248,6 +248,9 @@ impl AdminHandler {
             self.cloud.request_preflight(); // The daemon's last result may be outdated.
         }
         let mut findings = self.cloud.provider().preflight_findings(problems);
+        let config = Arc::clone(&self.config.borrow());
+        findings.extend(self.cloud.provider().fencing_findings(&config).await);
+
         let found = self.cloud.provider().discover().await.into_iter();
         findings
             .extend(found.map(|message| CheckFinding { severity: FindingSeverity::Ok, message }));

@@ -1,17 +1,20 @@
 //! Routes each cloud call to the provider that manages the address: the built-in cloud, or an external program.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::SetOnce;
+use tokio::time::timeout;
 use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_alibaba::Alibaba;
 use vipward_aws::ec2::{self, CloudStartError, Ec2};
 use vipward_cloud::command::{self, CommandProvider};
 use vipward_cloud::fence::Fence;
 use vipward_cloud::{AddressProvider, CallExecutor, PreflightNotes, ProviderResponse};
+use vipward_config::{Address, Config};
 use vipward_core::{
-    AddressId, AddressKind, AssociationId, CallOutcome, Condition, GroupId, Observation,
+    AddressId, AddressKind, AssociationId, CallOutcome, ClaimMode, Condition, GroupId, Observation,
 };
 
 /// Executes cloud calls with the providers of the configuration.
@@ -148,6 +151,39 @@ impl ProviderSet {
 
         let all = passed.into_iter().chain(problems).chain(warnings);
         all.map(|(severity, message)| CheckFinding { severity, message }).collect()
+    }
+
+    /// Returns a warning for each address that `claim = "fenced"` does not protect (rule: dependent elastic ip).
+    pub(crate) async fn fencing_findings(&self, config: &Config) -> Vec<CheckFinding> {
+        let mut findings = Vec::new();
+        if config.cloud.claim != ClaimMode::Fenced {
+            return findings;
+        }
+
+        for (id, group) in (0..).map(GroupId).zip(&config.groups) {
+            let addresses = group.current_addresses().filter(|(_, address)| {
+                matches!(address, Address::SecondaryIp { ip: IpAddr::V4(_), .. })
+            });
+            let addresses: Vec<_> = addresses.map(|(id, _)| id).collect();
+            if addresses.is_empty() {
+                continue;
+            }
+
+            // The preflight reports a failed read.
+            let read = self.observe(id, AddressKind::SecondaryIp, &addresses);
+            let response = timeout(config.cloud.call_timeout, read).await;
+            let observations = response.into_iter().flat_map(|response| response.result).flatten();
+
+            let unfenced = observations.filter(|observation| observation.has_elastic_ip);
+            findings.extend(unfenced.filter_map(|observation| observation.ip).map(|ip| {
+                let message = format!(
+                    "{ip} is not fenced, because unassigning it would drop its Elastic IP; if a delayed request moves \
+                     it, the master takes it back (docs/addresses.md#a-public-vip-within-one-subnet)"
+                );
+                CheckFinding { severity: FindingSeverity::Warning, message }
+            }));
+        }
+        findings
     }
 
     /// Returns one line for each resource that the providers discover.

@@ -91,3 +91,30 @@ fn a_fenced_claim_unassigns_from_the_observed_owner_and_forbids_reassignment() {
         assert_eq!(call["parameters"]["AllowReassignment"], "false", "{call:#}");
     }
 }
+
+#[test]
+fn an_elastic_ip_follows_its_secondary_ip_which_is_then_reported_as_not_fenced() {
+    // Given a fenced cluster whose VIP has only just got an Elastic IP,
+    let mut cluster = settled(plan().with("[limits]", "claim = \"fenced\"\n[limits]"));
+    let warning = format!("warning: cloud: {IP} is not fenced");
+    assert!(!cluster.plan.check(1, &["--cloud"]).stderr.contains(&warning));
+
+    let associate = format!(
+        "/?Action=AssociateAddress&AllocationId={ALLOCATION}&NetworkInterfaceId=eni-0aaa&PrivateIpAddress={IP}"
+    );
+    assert_eq!(get(cluster.cloud.at, &associate).unwrap().status, 200);
+
+    // when its master is killed,
+    cluster.kill(0);
+    cluster.wait_leads(1);
+
+    // then both addresses move,
+    assert_eq!(holders(&cluster.cloud), ["eni-0bbb"]);
+    assert_eq!(cluster.cloud.holder().as_deref(), Some("eni-0bbb"));
+
+    // and `check --cloud` reports the exception, with and without a daemon.
+    for node in [0, 1] {
+        let checked = cluster.plan.check(node, &["--cloud"]);
+        assert!(checked.stderr.contains(&warning), "{}", checked.stderr);
+    }
+}

@@ -161,7 +161,7 @@ impl Alibaba {
                     Some(Association { holder: settings.holder(&by), id: AssociationId(by.into()) })
                 }
             };
-            observations.push(Observation { address: *id, ip, association });
+            observations.push(Observation::new(*id, ip, association));
         }
 
         if observations.is_empty() && !ids.is_empty() {

@@ -150,7 +150,7 @@ pub(super) async fn check_egress_routes(config: &Config, me: &Node, findings: &m
             let family = if ip.is_ipv6() { " -6" } else { "" };
             err(format_args!(
                 "warning: routes: traffic from {ip} of {on} leaves through {leaves_by}, where the cloud drops it: \
-                 give {on} its own routing table, and run `ip{family} rule add from {ip} lookup TABLE` \
+                 give {on} its own routing table, and run `ip{family} rule add from {ip} lookup TABLE pref 1000` \
                  (docs/addresses.md, policy routing)"
             ));
         }),

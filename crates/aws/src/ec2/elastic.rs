@@ -167,7 +167,7 @@ fn observation(
     };
 
     let ip = shown.public_ip().and_then(|ip| ip.parse().ok());
-    Ok(Observation { address, ip, association })
+    Ok(Observation::new(address, ip, association))
 }
 
 /// Dry-runs the two calls of a claim, and returns the problems.

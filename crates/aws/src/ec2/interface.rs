@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use aws_sdk_ec2::Client;
+use aws_sdk_ec2::error::SdkError;
+use aws_sdk_ec2::operation::describe_network_interfaces::DescribeNetworkInterfacesError;
+use aws_sdk_ec2::types::{Filter, NetworkInterface};
 use tokio::time::timeout;
 use vipward_core::CallOutcome;
 
@@ -17,6 +20,7 @@ use super::subnet;
 /// The initial backoff between lookups of the interface. It doubles up to [`MAX_RETRY_DELAY`].
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+const MAX_PAGE_SIZE: i32 = 1000;
 
 /// Looks up this node's interface, retrying until that succeeds. Starts only once the configuration, possibly after a
 /// reload, has a secondary address or an Elastic IP that is bound to one.
@@ -122,6 +126,16 @@ async fn look(
         own.primary = shown.private_ip_address().and_then(|ip| ip.parse().ok());
     });
     Ok(context.own())
+}
+
+/// Reads all pages of the interfaces that match `filter`. In an account with very many interfaces, EC2 refuses most
+/// filters without pagination.
+pub(super) async fn matching_interfaces(
+    client: &Client,
+    filter: Filter,
+) -> Result<Vec<NetworkInterface>, SdkError<DescribeNetworkInterfacesError>> {
+    let pages = client.describe_network_interfaces().filters(filter).into_paginator();
+    pages.page_size(MAX_PAGE_SIZE).items().send().try_collect().await
 }
 
 fn parse_mac(text: &str) -> Option<Mac> {

@@ -9,6 +9,7 @@ use aws_sdk_ec2::config::Builder;
 use aws_sdk_ec2::error::ProvideErrorMetadata as _;
 use aws_sdk_ec2::types::{Filter, NetworkInterface};
 
+use super::interface::matching_interfaces;
 use crate::sdk::{chain, config_loader};
 
 /// The time limit for loading credentials and calling the API.
@@ -46,11 +47,11 @@ pub async fn primary_interfaces(
 
         let filter = Filter::builder().name("attachment.instance-id").set_values(Some(instances));
         let client = Client::from_conf(config.build());
-        client.describe_network_interfaces().filters(filter.build()).send().await
+        matching_interfaces(&client, filter.build()).await
     };
 
     match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
-        Ok(Ok(output)) => Ok(output.network_interfaces().iter().filter_map(primary).collect()),
+        Ok(Ok(interfaces)) => Ok(interfaces.iter().filter_map(primary).collect()),
         Ok(Err(error)) => Err(error.code().map_or_else(|| chain(&error), str::to_owned)),
         Err(_) => Err(format!("no response within {LOOKUP_TIMEOUT:?}")),
     }

@@ -159,7 +159,7 @@ pub(super) async fn describe(
             Destination::Prefix(_) | Destination::PrefixList(_) => None,
         };
         let association = shown.and_then(|shown| association(cluster, own, shown));
-        Observation { address: *address, ip, association }
+        Observation::new(*address, ip, association)
     };
 
     let read = read_tables(client, &ids).await;

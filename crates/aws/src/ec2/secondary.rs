@@ -206,7 +206,12 @@ fn observation(
             Some(Association { id: AssociationId(id.into()), holder })
         }
     };
-    Ok(Observation { address, ip: Some(ip), association })
+
+    let entries = holder.into_iter().flat_map(NetworkInterface::private_ip_addresses);
+    let has_elastic_ip = entries
+        .filter(|entry| is(entry.private_ip_address(), ip))
+        .any(|entry| entry.association().is_some());
+    Ok(Observation { address, ip: Some(ip), association, has_elastic_ip })
 }
 
 /// An address that no interface can have: the link-local address of instance metadata.

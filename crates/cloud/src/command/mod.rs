@@ -249,7 +249,7 @@ impl AddressProvider for CommandProvider {
                     holder: settings.holder(&held.by),
                     id: AssociationId(held.mark.into()),
                 });
-                seen_so_far.push(Observation { address: *address, ip: None, association });
+                seen_so_far.push(Observation::new(*address, None, association));
                 Ok(seen_so_far)
             });
         }

@@ -111,7 +111,7 @@ async fn a_read_is_free_or_names_the_holder() {
         ("echo; echo '  held 99  '", of(Holder::Outside("99".into()), "99")),
     ] {
         let seen = observe(script).await.result.unwrap();
-        assert_eq!(seen, [Observation { address: ADDRESS, ip: None, association: expected }]);
+        assert_eq!(seen, [Observation::new(ADDRESS, None, expected)]);
     }
 
     for script in ["true", "echo held", "echo held 42 m 7", "echo Free", "echo free; echo free"] {

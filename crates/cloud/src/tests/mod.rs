@@ -60,11 +60,7 @@ impl AddressProvider for MockProvider {
     ) -> ProviderResponse<Vec<Observation>> {
         let holder = *self.holder.lock().unwrap();
         let held = holder.map(|node| Association { id: mark(), holder: Holder::Node(node) });
-        let seen = |address: &AddressId| Observation {
-            address: *address,
-            ip: None,
-            association: held.clone(),
-        };
+        let seen = |address: &AddressId| Observation::new(*address, None, held.clone());
         ProviderResponse { result: Ok(addresses.iter().map(seen).collect()), request_id: None }
     }
 
@@ -148,7 +144,7 @@ async fn every_operation_reaches_the_provider() {
     let caller = caller(true);
     let seen = |holder: Option<u8>| {
         let held = |node| Association { id: mark(), holder: Holder::Node(NodeId(node)) };
-        let seen = Observation { address: ADDRESS, ip: None, association: holder.map(held) };
+        let seen = Observation::new(ADDRESS, None, holder.map(held));
         CallOutcome::Ok(CallReply::Described(vec![seen]))
     };
     let read = || Operation::Observe { kind: KIND, addresses: vec![ADDRESS] };

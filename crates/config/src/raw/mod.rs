@@ -212,7 +212,8 @@ pub(super) enum RawClaim {
     /// Use one unconditional call. If a former master's delayed request moves the VIP away, the master takes it back.
     Fast,
     /// Detach the VIP, then request it on condition that it has no owner. A former master's delayed request has the
-    /// same condition, so it fails once the VIP has a new owner. Routes cannot be fenced.
+    /// same condition, so it fails once the VIP has a new owner. Routes cannot be fenced, nor can a secondary IP with
+    /// which an Elastic IP is associated.
     Fenced,
 }
 

@@ -90,6 +90,8 @@ pub(crate) struct Address {
     pub(crate) verified_at: Option<Timestamp>,
     /// The association (owner) that the cloud last reported, and the time as of which it is known.
     observed: Option<(Option<Association>, Timestamp)>,
+    /// Whether the last cloud API read showed an Elastic IP on this address (rule: dependent elastic ip).
+    has_elastic_ip: bool,
     /// The start time of the last cloud API read that did not overlap a claim or release of this address.
     last_read_at: Option<Timestamp>,
     /// The cloud API call in flight that claims or releases this address.
@@ -346,7 +348,7 @@ impl Ownership {
 
     /// Plans a claim of every address after an election. With `verify_only`, addresses that this node already owns are
     /// only verified.
-    pub(crate) fn mastership_won(&mut self, now: Timestamp, verify_only: bool) {
+    pub(crate) fn mastership_won(&mut self, shared: &Shared, now: Timestamp, verify_only: bool) {
         // If addresses must be claimed, postpone the cloud API read, so that it verifies the claims.
         let claims = !(verify_only && self.holds_all());
         self.readers.iter_mut().for_each(Reader::start_term);
@@ -387,7 +389,9 @@ impl Ownership {
             // Forget the last observed owner if it may predate the end of the VIP's previous move. Acting on it would
             // waste a cloud API call or delay the claim.
             let names_holder = matches!(address.known, OwnershipState::NotOwned(Some(_)));
-            if address.kind.is_released_by_node() && address.plan != Plan::Settled && !names_holder
+            let is_outdated = address.kind.is_released_by_node() && !names_holder;
+            if address.plan != Plan::Settled
+                && (is_outdated || address.needs_read_before_release(&shared.config))
             {
                 address.observed = None;
                 address.last_read_at = None;
@@ -555,6 +559,7 @@ impl Address {
             known: OwnershipState::Unknown,
             verified_at: None,
             observed: None,
+            has_elastic_ip: false,
             last_read_at: None,
             calling: None,
             plan: Plan::Settled,

@@ -297,7 +297,7 @@ impl Group {
         // If this node was the last master, or knows of none, it only verifies the addresses that it appears to own.
         // Otherwise it claims them all (rule: reads only verify).
         let verify_only = last_known.is_none_or(|it| it.node == me);
-        self.ownership.mastership_won(cx.now, verify_only);
+        self.ownership.mastership_won(cx.shared, cx.now, verify_only);
         if returned {
             self.ownership.cancel_failover(); // Resuming after a planned restart is not a failover.
             self.ownership.resume_reserved_role(cx.now);

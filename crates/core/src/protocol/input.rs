@@ -597,6 +597,16 @@ pub struct Observation {
     pub ip: Option<IpAddr>,
     /// The address's association; `None` if it is unassociated.
     pub association: Option<Association>,
+    /// Whether an Elastic IP is associated with this private address. It follows a reassignment, but a release drops it.
+    pub has_elastic_ip: bool,
+}
+
+impl Observation {
+    /// The observation of an address on which no Elastic IP depends.
+    #[must_use]
+    pub fn new(address: AddressId, ip: Option<IpAddr>, association: Option<Association>) -> Self {
+        Self { address, ip, association, has_elastic_ip: false }
+    }
 }
 
 /// The attachment of an address to its owner, as reported by the cloud.

@@ -29,7 +29,7 @@ fn master_releases_vip_before_retrying_claim_with_unknown_outcome() {
         }
         let read = reads(&out).remove(0);
         // The master releases exactly the association that the cloud API read showed.
-        let seen = Observation { address: EIP, ip: None, association: held_by("assoc-b", B) };
+        let seen = Observation::new(EIP, None, held_by("assoc-b", B));
         let mut out = rig.finish(&read, CallOutcome::Ok(CallReply::Described(vec![seen])));
         let call = mutating(&out).pop().unwrap_or_else(|| until_call(&mut rig, H * 3).0);
         let association = AssociationId("assoc-b".into());
@@ -130,7 +130,7 @@ fn fenced_claim_waits_for_cloud_read_if_vip_owner_is_unknown() {
     assert_eq!(mutating(&out), []);
     // The cloud API read from before the election is still in flight. Its result determines which association is
     // released.
-    let seen = Observation { address: EIP, ip: None, association: held_by("assoc-a", A) };
+    let seen = Observation::new(EIP, None, held_by("assoc-a", A));
     out = rig.finish(&read, CallOutcome::Ok(CallReply::Described(vec![seen])));
     let call = mutating(&out).pop().unwrap_or_else(|| until_call(&mut rig, H * 3).0);
     let association = AssociationId("assoc-a".into());
@@ -151,7 +151,7 @@ fn retry_after_cloud_read_waits_until_quorum_confirms_lease_again() {
     let read = reads(&out).remove(0);
     rig.answering.clear();
     // After the cloud API read, the next mutating call waits for a voter's reply to a new heartbeat.
-    let seen = Observation { address: EIP, ip: None, association: held_by("assoc-b", B) };
+    let seen = Observation::new(EIP, None, held_by("assoc-b", B));
     let out = rig.finish(&read, CallOutcome::Ok(CallReply::Described(vec![seen])));
     assert_eq!(mutating(&out), []);
     let beat = beats(&out, W).pop().expect("an immediate heartbeat");

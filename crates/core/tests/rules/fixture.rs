@@ -86,6 +86,8 @@ pub(crate) struct Rig {
     pub(crate) held: Option<Association>,
     /// The associations that cloud API reads show for individual addresses, instead of `held`.
     pub(crate) held_overrides: BTreeMap<AddressId, Option<Association>>,
+    /// Whether cloud API reads show an Elastic IP on the addresses.
+    pub(crate) has_elastic_ip: bool,
     /// Which run of its daemon each node is in, indexed by node ID. The number increases with each restart.
     pub(crate) incarnations: Vec<u128>,
     /// The reference configuration that the peers report.
@@ -143,6 +145,7 @@ impl Rig {
             reads: true,
             held: None,
             held_overrides: BTreeMap::new(),
+            has_elastic_ip: false,
             incarnations,
             reference: None,
             stores_admissions: true,
@@ -251,7 +254,7 @@ impl Rig {
 
     /// The result that a cloud API read of the first address's owner would have now.
     pub(crate) fn read(&self) -> CallOutcome {
-        let seen = Observation { address: EIP, ip: None, association: self.held.clone() };
+        let seen = Observation::new(EIP, None, self.held.clone());
         CallOutcome::Ok(CallReply::Described(vec![seen]))
     }
 
@@ -260,7 +263,8 @@ impl Rig {
         let Operation::Observe { addresses, .. } = &call.operation else { return self.read() };
         let seen = addresses.iter().map(|address| {
             let association = self.held_overrides.get(address).unwrap_or(&self.held).clone();
-            Observation { address: *address, ip: None, association }
+            let has_elastic_ip = self.has_elastic_ip;
+            Observation { address: *address, ip: None, association, has_elastic_ip }
         });
         CallOutcome::Ok(CallReply::Described(seen.collect()))
     }

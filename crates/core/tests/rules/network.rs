@@ -456,10 +456,12 @@ impl Net {
                 let is_outside =
                     self.served_outside == Some(call.group) || (is_on_peer && !self.has_identities);
                 let held = if is_outside { Some(outside()) } else { self.held.clone() };
-                let seen = addresses.iter().map(|address| Observation {
-                    address: *address,
-                    ip: Some([198, 51, 100, 10].into()),
-                    association: held.clone().filter(|_| self.unassigned != Some(*address)),
+                let seen = addresses.iter().map(|address| {
+                    Observation::new(
+                        *address,
+                        Some([198, 51, 100, 10].into()),
+                        held.clone().filter(|_| self.unassigned != Some(*address)),
+                    )
                 });
                 CallReply::Described(seen.collect())
             }

@@ -160,7 +160,7 @@ fn master_whose_clock_was_frozen_asks_quorum_before_reclaiming_vip() {
     let mut rig = claiming_later();
     let read = reads(&rig.input(Input::OwnershipHint { group: WEB })).pop().unwrap();
     rig.answering.clear();
-    let moved = Observation { address: EIP, ip: None, association: held_by("assoc-x", B) };
+    let moved = Observation::new(EIP, None, held_by("assoc-x", B));
     let out = rig.finish(&read, CallOutcome::Ok(CallReply::Described(vec![moved])));
     // When the cloud API shows the VIP elsewhere, the master sends a heartbeat before it tries to reclaim the VIP.
     assert_eq!(mutating(&out), []);

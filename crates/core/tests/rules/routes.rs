@@ -137,7 +137,7 @@ fn two_cloud_reads_that_disagree_do_not_prove_that_route_moved() {
         (mutating(&out), rig.group().addresses[0].ownership)
     };
     let showing = |association| {
-        let seen = Observation { address: BOTH[0], association, ip: None };
+        let seen = Observation::new(BOTH[0], None, association);
         CallOutcome::Ok(CallReply::Described(vec![seen]))
     };
     let undecided = (vec![], OwnershipName::Unknown);

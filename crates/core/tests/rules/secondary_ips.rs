@@ -84,8 +84,7 @@ fn fast_claim_mode_moves_vip_with_one_assign_call_whichever_node_owns_it() {
 #[test]
 fn fenced_claim_unassigns_then_assigns_if_free() {
     let (mut rig, out) = elected_of(fenced());
-    // The VIP's owner was read before the election, so the unassign call starts as soon as the node is elected.
-    let call = mutation(&out);
+    let call = next_call(&mut rig, &out);
     assert_eq!(call.operation, unassign(eni("eni-b")));
     assert_eq!(call.operation.as_str(), "UnassignPrivateIpAddresses");
     rig.answering.clear();
@@ -112,9 +111,32 @@ fn fenced_claim_mode_skips_unassign_call_if_vip_has_no_owner() {
 fn fenced_claim_unassigns_vip_from_machine_outside_cluster() {
     let holder = Holder::Outside("i-0stranger".into());
     let held = Some(Association { id: eni("eni-x"), holder });
-    let (_, out) = elected_over(fenced(), held);
-    let expected = unassign(eni("eni-x"));
-    assert_eq!(mutation(&out).operation, expected);
+    let (mut rig, out) = elected_over(fenced(), held);
+    assert_eq!(next_call(&mut rig, &out).operation, unassign(eni("eni-x")));
+}
+
+#[test]
+fn fenced_claim_keeps_an_elastic_ip_that_was_associated_before_or_after_the_standbys_last_read() {
+    for was_read in [true, false] {
+        let mut rig = Rig::new(fenced());
+        (rig.held, rig.has_elastic_ip) = (theirs(), was_read);
+        let request = until_first_candidacy(&mut rig);
+
+        rig.has_elastic_ip = true;
+        let out = rig.vote(W, &request, Vote::Granted);
+        assert_eq!(next_call(&mut rig, &out).operation, assign(SIP, Condition::Always));
+    }
+}
+
+#[test]
+fn retry_after_an_unknown_outcome_keeps_an_elastic_ip() {
+    let (mut rig, out) = elected_of(secondary(A));
+    rig.answering = vec![W];
+    rig.pass(LEASE * 2);
+
+    rig.has_elastic_ip = true;
+    let out = rig.finish(&mutation(&out), CallOutcome::Timeout);
+    assert_eq!(next_call(&mut rig, &out).operation, assign(SIP, Condition::Always));
 }
 
 #[test]
@@ -172,9 +194,10 @@ fn claim_with_unknown_outcome_is_retried_as_read_unassign_and_assign() {
 #[test]
 fn owner_is_read_again_after_unassign_or_assign_times_out() {
     let (mut rig, out) = elected_of(fenced());
+    let first = next_call(&mut rig, &out);
     rig.reads = false;
     // After the unassign call times out, the master reads the VIP's owner to choose its next call.
-    let out = rig.finish(&mutation(&out), CallOutcome::Timeout);
+    let out = rig.finish(&first, CallOutcome::Timeout);
     let read = until_reads(&mut rig, out).remove(0);
     rig.held = None;
     let shown = rig.read_of(&read);

@@ -103,17 +103,23 @@ pub(crate) fn elected_of(config: Config) -> (Rig, Vec<Output>) {
 pub(crate) fn elected_over(config: Config, held: Option<Association>) -> (Rig, Vec<Output>) {
     let mut rig = Rig::new(config);
     rig.held = held;
+    let request = until_first_candidacy(&mut rig);
+    let out = rig.vote(W, &request, Vote::Granted);
+    assert_eq!(rig.role(), RoleName::Master);
+    (rig, out)
+}
+
+/// Runs a new node until it requests votes. Both peers answer from then on.
+pub(crate) fn until_first_candidacy(rig: &mut Rig) -> VoteRequest {
     rig.beat(B, Beat::idle());
     rig.beat(W, Beat::idle());
     rig.run_to(at(3_000));
     let holds = rig.held.as_ref().is_some_and(|held| held.holder == Holder::Node(B));
     rig.beat(B, Beat { holds, ..Beat::idle() });
     rig.beat(W, Beat::idle());
-    let request = run_until_election(&mut rig);
+    let request = run_until_election(rig);
     rig.answering = rig.config.peers().collect();
-    let out = rig.vote(W, &request, Vote::Granted);
-    assert_eq!(rig.role(), RoleName::Master);
-    (rig, out)
+    request
 }
 
 /// `lb-a` after 20 s as master, with its VIP claimed and verified. Both peers answer.

@@ -1,6 +1,6 @@
 //! Single failures in a healthy cluster, and the bounds on their effects.
 
-use vipward_core::{Cause, ClaimMode, GroupId, STOP_TIMEOUT, Switchover};
+use vipward_core::{AddressKind, Cause, ClaimMode, GroupId, STOP_TIMEOUT, Switchover};
 
 use crate::clock::{Nanos, SEC};
 use crate::cloud::Owner;
@@ -334,11 +334,21 @@ impl World {
                 (c.group, c.term, c.address) == (group, first.term, address)
             };
             let started = calls.iter().find(of).map(|call| call.at);
-            if started.is_none_or(|at| at > first.at + self.plan.heartbeat) {
+            let due = first.at + self.plan.heartbeat + self.read_before_claim(group, address);
+            if started.is_none_or(|at| at > due) {
                 let what = || format!("address {group}.{address} was not claimed at once");
                 return self.observer.violate("liveness", what);
             }
         }
+    }
+
+    /// How long a new master may read an address before its first mutating call (rule: dependent elastic ip).
+    fn read_before_claim(&self, group: usize, address: usize) -> Nanos {
+        let is_fenced = self.plan.configs[0].claim == ClaimMode::Fenced;
+        let reads = is_fenced && self.plan.kind(group, address) == AddressKind::SecondaryIp;
+
+        let cloud = &self.plan.mix.cloud;
+        if reads { cloud.profile.connect + 2 * cloud.latency.1 } else { 0 }
     }
 
     pub(crate) fn has_all_in_kernel(&self, node: usize, group: usize) -> bool {
@@ -358,7 +368,9 @@ impl World {
         let mut long = 2 * self.plan.lease + 2 * self.plan.heartbeat;
         let mut exempt = None;
         if !self.plan.is_announced(group) {
-            long += self.departure_bound();
+            let addresses = 0..self.plan.addresses(group);
+            let reads = addresses.map(|address| self.read_before_claim(group, address));
+            long += self.departure_bound() + reads.max().unwrap_or(0);
             // After a stale cloud read, the former master keeps the VIPs until its next read, two seconds later.
             let cloud = &self.plan.mix.cloud;
             if cloud.stale > 0 {

@@ -16,6 +16,7 @@ use super::api_route::InterfaceFindings;
 use super::messages::{problem, sentence};
 use crate::ec2::cluster::{AddressIds, Cluster, NodeIds};
 use crate::ec2::context::Context;
+use crate::ec2::interface::matching_interfaces;
 use crate::ec2::outcome::of_error;
 use crate::ec2::{ipv6, secondary, subnet};
 
@@ -157,13 +158,13 @@ impl Checker<'_> {
         for (node, ids) in (0..).map(NodeId).zip(&self.cluster.nodes) {
             let is_peer = ids.may_hold && Some(node) != self.cluster.me;
             let Some(filter) = peer_filter(ids).filter(|_| is_peer) else { continue };
-            let read = self.client.describe_network_interfaces().filters(filter).send();
+            let read = matching_interfaces(self.client, filter);
             let read = timeout(self.context.settings.call_timeout, read).await;
             let read = read.map_err(|_| CallOutcome::Timeout)?.map_err(|error| of_error(&error))?;
 
             // Other VPCs may use the same private addresses, and an instance may have several interfaces.
             let in_vpc = |it: &&NetworkInterface| it.vpc_id() == self.shown.vpc_id();
-            let best = read.network_interfaces().iter().filter(in_vpc).min_by_key(|it| {
+            let best = read.iter().filter(in_vpc).min_by_key(|it| {
                 let index = it.attachment().and_then(|attachment| attachment.device_index());
                 (it.subnet_id() != self.shown.subnet_id(), index)
             });

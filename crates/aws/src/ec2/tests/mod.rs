@@ -232,8 +232,8 @@ async fn reads_one_observation_for_each_address() {
         let ip = Some("198.51.100.10".parse().unwrap());
         let association = Association { id: AssociationId("eipassoc-1".into()), holder };
         let expected = vec![
-            Observation { address: AddressId(0), ip, association: Some(association) },
-            Observation { address: AddressId(1), ip, association: None },
+            Observation::new(AddressId(0), ip, Some(association)),
+            Observation::new(AddressId(1), ip, None),
         ];
         assert_eq!(ended.outcome, CallOutcome::Ok(CallReply::Described(expected)));
     }

@@ -106,9 +106,9 @@ async fn a_read_shows_the_target_of_each_route_even_if_a_table_is_missing() {
         let association = Association { id: AssociationId(interface.into()), holder };
         let ip = Some("172.31.255.1".parse().unwrap());
         let expected = vec![
-            Observation { address: AddressId(0), ip, association: Some(association) },
-            Observation { address: AddressId(1), ip, association: None },
-            Observation { address: AddressId(2), ip: None, association: None },
+            Observation::new(AddressId(0), ip, Some(association)),
+            Observation::new(AddressId(1), ip, None),
+            Observation::new(AddressId(2), None, None),
         ];
         assert_eq!(ended.outcome, CallOutcome::Ok(CallReply::Described(expected)));
 

@@ -165,8 +165,8 @@ async fn a_read_shows_who_has_each_address() {
             let id = AssociationId(id.into());
             let association = Some(Association { id, holder: holder.clone() });
             let expected = vec![
-                Observation { address: AddressId(0), ip: ip(50), association },
-                Observation { address: AddressId(1), ip: ip(51), association: None },
+                Observation::new(AddressId(0), ip(50), association),
+                Observation::new(AddressId(1), ip(51), None),
             ];
             assert_eq!(outcome, CallOutcome::Ok(CallReply::Described(expected)));
         }
@@ -365,4 +365,19 @@ async fn connections_are_kept_open_by_reads_of_a_secondary_address() {
     super::warm::until(|| warming() == 2).await;
     // One connection per address, and one more if the node's own interface was read concurrently.
     assert!((2..=3).contains(&stub.connections()), "{}", stub.connections());
+}
+
+#[tokio::test]
+async fn a_search_for_interfaces_reads_every_page() {
+    let stub = Stub::new(|form| match (form.get("MaxResults"), form.get("NextToken")) {
+        (None, _) => error(400, "OperationNotPermitted"),
+        (_, None) => ok(INTERFACES, "<networkInterfaceSet/><nextToken>second</nextToken>"),
+        (_, Some(_)) => set(&interface("eni-b", "i-b", &["10.0.1.11"])),
+    });
+    let stub = stub.await;
+    let client = cloud(&stub).await.provider().context.connections().unwrap().pool().client;
+
+    let filter = crate::ec2::secondary::with_addresses(&[[10, 0, 1, 11].into()]);
+    let found = crate::ec2::interface::matching_interfaces(&client, filter).await.unwrap();
+    assert_eq!(found[0].network_interface_id(), Some("eni-b"));
 }

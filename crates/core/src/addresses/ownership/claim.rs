@@ -3,7 +3,7 @@
 //!
 //! A claim is fenced if `claim = "fenced"` is set, the cloud cannot reassign the VIP in one call, an earlier call had
 //! an unknown outcome, or the cloud reported an operation in progress (rule: fenced claim). Routes have no conditional
-//! calls.
+//! calls, and a secondary IP with an Elastic IP must not be released (rule: dependent elastic ip).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::cluster::rate_limit::CallPriority;
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::{AddressKind, Fencing};
 use crate::protocol::alarm::AlarmName;
-use crate::protocol::config::ClaimMode;
+use crate::protocol::config::{ClaimMode, Config};
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::{Association, CallFailure, CallOutcome, CallReply};
 use crate::protocol::output::{CloudCall, Condition, Operation, Output};
@@ -432,7 +432,19 @@ impl Address {
         matches!(holder, Some(Holder::Node(node)) if *node != shared.config.me && shared.is_reachable(shared.now, *node))
     }
 
+    /// Whether a new master would begin by releasing a secondary IP. Its last read can be a `reconcile_interval` old, and
+    /// an Elastic IP may have been associated since (rule: dependent elastic ip).
+    #[fault(ReleaseTrustsOldRead = false)]
+    pub(super) fn needs_read_before_release(&self, config: &Config) -> bool {
+        let is_assigned = matches!(self.observed, Some((Some(_), _)));
+        config.claim == ClaimMode::Fenced
+            && self.kind == AddressKind::SecondaryIp
+            && is_assigned
+            && !self.has_elastic_ip
+    }
+
     /// The next cloud API call that claims this address; `None` if the current owner must be read first.
+    #[fault(ReleaseDropsElasticIp: must_stay_assigned = false)]
     #[fault(UnassignOwn: own = false)]
     fn next_operation(&self, address: AddressId, fenced: bool, me: NodeId) -> Option<Operation> {
         let kind = self.kind;
@@ -445,9 +457,11 @@ impl Address {
 
         let holder = self.observed.as_ref().and_then(|(it, _)| it.as_ref()).map(|it| &it.holder);
         let own = holder == Some(&Holder::Node(me));
+        let must_stay_assigned = self.has_elastic_ip;
         match &self.observed {
             None => None,
             Some(_) if own => None,
+            Some((Some(_), _)) if must_stay_assigned => claim(Condition::Always),
             // EC2 refuses to disassociate the last public address of an interface that has a dual-stack public DNS
             // name.
             Some((Some(held), _)) if self.is_release_refused(&held.id) => claim(Condition::Always),
