@@ -1,9 +1,11 @@
 //! Handles the requests of the admin API.
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
 use vipward_admin::api::{
     self, CheckFinding, CheckReport, DaemonHandle, EventQuery, EventSource, ExplainDocument,
     FindingSeverity, MetricsSource, StatusContext, StatusDocument,
@@ -15,8 +17,9 @@ use vipward_aws::ec2::Ec2;
 use vipward_cloud::AddressProvider;
 use vipward_config::Config;
 use vipward_core::{CheckEffect, CheckId, NodeId, Status, Timestamp};
+use vipward_discovery::is_private;
 use vipward_host::checks::{FailureReasons, expiry_time};
-use vipward_host::consistency::ConsistencyChecker;
+use vipward_host::consistency::{ConsistencyChecker, DiffReader};
 use vipward_host::kernel::AnnouncedAddresses;
 use vipward_host::lvs;
 use vipward_host::seamless::BridgeStatus;
@@ -48,6 +51,8 @@ const REQUEST_CAPACITY: usize = 64;
 pub(crate) struct AdminHandler {
     pub(super) me: NodeId,
     pub(super) config: watch::Receiver<Arc<Config>>,
+    /// The path of `vipward.toml`.
+    pub(super) config_path: PathBuf,
     pub(super) core: mpsc::Sender<CoreRequest>,
     pub(super) reloads: mpsc::Sender<api::ReloadRequest>,
     pub(super) names: watch::Receiver<Arc<Names>>,
@@ -200,13 +205,21 @@ impl AdminHandler {
         Ok(entries.into_iter().map(|entry| entry.line).collect())
     }
 
-    async fn diff(&self, node: &str) -> Result<DiffDocument, String> {
+    async fn diff(&self, node: &str, is_privileged: bool) -> Result<DiffDocument, String> {
         let named = self.names.borrow().node_named(node);
         let with =
             named.ok_or_else(|| format!("no node is named {node:?}; see `sudo vipward status`"))?;
 
+        let reader = if is_privileged {
+            DiffReader::Privileged
+        } else {
+            let path = self.config_path.clone();
+            let is_public = spawn_blocking(move || !is_private(&path)).await;
+            DiffReader::Unprivileged { is_own_configuration_public: is_public.unwrap_or(false) }
+        };
+
         tokio::select! {
-            document = self.consistency.diff(with) => document.map_err(|error| error.to_string()),
+            document = self.consistency.diff(with, reader) => document.map_err(|error| error.to_string()),
             () = self.wait_until_unreachable(with) => Err(format!(
                 "{node} is unreachable: no link to it is up; see `sudo vipward status`, and check that node's daemon and \
                  network"
@@ -303,8 +316,8 @@ impl AdminHandler {
                     let _ = reply.send(document);
                 }
             }
-            api::AdminRequest::Diff { node, reply } => {
-                let _ = reply.send(self.diff(&node).await);
+            api::AdminRequest::Diff { node, is_privileged, reply } => {
+                let _ = reply.send(self.diff(&node, is_privileged).await);
             }
             api::AdminRequest::Sync { request, by, reply } => {
                 let _ = reply.send(self.sync(request, by).await);

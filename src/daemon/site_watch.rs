@@ -77,6 +77,9 @@ pub(super) async fn watch(
 
         warnings.extend(discover(&config, me, &handler).await);
         discovered.notify_one();
+        warnings.extend(handler.consistency.snapshot().and_then(|scan| {
+            site::transmitted_files_warning(&scan.manifest, config.consistency.applied.as_ref())
+        }));
         if let Some(balancer) = handler.reasons.balancer() {
             warnings.extend(site::fit::review_checks(&config, me, &balancer.listeners).await);
         }

@@ -137,6 +137,7 @@ impl Subsystems {
             me: context.me,
             config: check_watch.subscribe(),
             core: asks,
+            config_path: daemon.options.config.clone(),
             reloads,
             names: names.subscribe(),
             stats: Arc::clone(stats),
@@ -161,10 +162,7 @@ impl Subsystems {
             site_warnings: Mutex::default(),
             unloaded_file: Mutex::default(),
         });
-        context.spawn(super::unloaded_file::watch(
-            daemon.options.config.clone(),
-            Arc::clone(&handler),
-        ));
+        context.spawn(super::unloaded_file::watch(Arc::clone(&handler)));
 
         let bridge_context = bridge::DaemonBridgeContext {
             handler: Arc::clone(&handler),

@@ -1,6 +1,5 @@
 //! Detects a `vipward.toml` that has changed on disk without a reload, which the next start would load.
 
-use std::path::PathBuf;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -20,11 +19,11 @@ pub(super) struct UnloadedFile {
     is_valid: bool,
 }
 
-/// Compares the file at `path` with the running configuration, until the task is cancelled.
-pub(super) async fn watch(path: PathBuf, handler: Arc<AdminHandler>) {
+/// Compares the file on disk with the running configuration, until the task is cancelled.
+pub(super) async fn watch(handler: Arc<AdminHandler>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let (path, running) = (path.clone(), handler.consistency.shared_digest());
+        let (path, running) = (handler.config_path.clone(), handler.consistency.shared_digest());
         let read =
             spawn_blocking(move || vipward_config::load(&path).map(|it| Hash(it.digest.0)).ok());
         let Ok(on_disk) = read.await else { return };

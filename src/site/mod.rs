@@ -8,6 +8,7 @@ pub(crate) mod container;
 mod engine;
 pub(crate) mod fit;
 mod gaps;
+mod private_files;
 pub(crate) mod probe;
 pub(crate) mod return_routes;
 pub(crate) mod service_unit;
@@ -18,6 +19,7 @@ mod unverified;
 
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
 pub(crate) use gaps::{GapKind, gaps};
+pub(crate) use private_files::transmitted_files_warning;
 pub(crate) use text::{error_log, file_list};
 pub(crate) use traffic::{Ports, client_address, destinations, local_addresses, port_ranges};
 pub(crate) use unverified::unverified;

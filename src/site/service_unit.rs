@@ -7,9 +7,9 @@ use std::process::Command;
 use rustix::io::Errno;
 use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use vipward_discovery::is_private;
-use vipward_host::consistency::Settings;
+use vipward_host::consistency::{Settings, unreadable_files};
 use vipward_manifest::pull::SANDBOXED;
-use vipward_manifest::{Accounts, Locator, Patterns, exclusion, toml_string};
+use vipward_manifest::{Accounts, Locator, Manifest, Patterns, exclusion, toml_string};
 
 /// The user in the shipped unit.
 pub(crate) const SERVICE_USER: &str = "vipward";
@@ -106,6 +106,11 @@ impl ServiceUnit {
         &self,
         settings: &Settings,
     ) -> Result<Vec<(PathBuf, String)>, String> {
+        Ok(unreadable_files(&self.scan(settings)?))
+    }
+
+    /// The compared files, as the service would find them. Requires root.
+    pub(crate) fn scan(&self, settings: &Settings) -> Result<Manifest, String> {
         let credentials = if self.reads_all_files() { None } else { Some(self.credentials()?) };
 
         // On Linux, credentials belong to a thread.
@@ -114,7 +119,7 @@ impl ServiceUnit {
                 assume(*user, groups)
                     .map_err(|error| format!("cannot act as the user {}: {error}", self.user()))?;
             }
-            settings.unreadable_files().map_err(|error| error.to_string())
+            settings.scan_files().map_err(|error| error.to_string())
         };
 
         let scanned = std::thread::scope(|scope| scope.spawn(scan).join());

@@ -2,6 +2,7 @@
 //! configuration, `diff`, `admit` and `maintenance`.
 
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -379,4 +380,33 @@ fn check_waits_for_the_first_scan_of_a_restarted_daemon() {
 
     let checked = cluster.plan.check(1, &["--cloud"]).exits(0);
     assert!(checked.stdout.contains("PASSED"), "{checked:?}");
+}
+
+#[test]
+fn diff_shows_an_operator_without_root_nothing_that_may_be_private() {
+    if !rustix::process::geteuid().is_root() {
+        return vipward_test_support::skip("the test requires root");
+    }
+
+    // Given a member of the socket's group, and a command whose output differs,
+    let cluster = compared();
+    site(&cluster.plan, 1, "2");
+    let socket = cluster.socket(1);
+    for directory in
+        socket.ancestors().skip(1).take_while(|path| path.starts_with(cluster.plan.path("")))
+    {
+        std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let program = cluster.plan.path("vipward");
+    std::fs::copy(env!("CARGO_BIN_EXE_vipward"), &program).unwrap();
+
+    // when that user and root compare the nodes,
+    let by_root = cluster.ask(1, &["diff", "lb-a"]).exits(0).stdout;
+    let mut command = std::process::Command::new(program);
+    command.args(["diff", "lb-a", "--socket"]).arg(socket).uid(4242).gid(0);
+    let by_operator = String::from_utf8(command.output().unwrap().stdout).unwrap();
+
+    // then only root sees the lines.
+    assert!(by_root.contains("-workers 2;"), "{by_root}");
+    assert!(by_operator.contains("use sudo") && !by_operator.contains("workers"), "{by_operator}");
 }

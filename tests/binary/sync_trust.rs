@@ -113,6 +113,7 @@ impl Standby {
             link: None,
             relies_on_acl: false,
             relies_on_directory: false,
+            is_enclosed: false,
         };
         change(&mut facts);
 

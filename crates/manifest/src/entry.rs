@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+const OTHERS_READ: u32 = 0o004;
+
 /// A SHA-256 hash. It is displayed and serialized as 64 hexadecimal digits.
 #[derive(
     Clone, Copy, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize,
@@ -88,6 +90,24 @@ pub struct FileFacts {
     /// must not expose the file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relies_on_directory: bool,
+    /// Whether other users cannot enter some directory on the way to the file. Unlike `relies_on_directory`, this covers
+    /// the directories above the compared ones, and above a link's target. It is not compared.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_enclosed: bool,
+}
+
+impl FileFacts {
+    /// Whether some users cannot read the file.
+    #[must_use]
+    pub fn is_private(&self) -> bool {
+        self.is_enclosed || self.is_private_below_root()
+    }
+
+    /// Like [`Self::is_private`], but considers only the directories that are compared.
+    #[must_use]
+    pub fn is_private_below_root(&self) -> bool {
+        self.mode & OTHERS_READ == 0 || self.relies_on_directory
+    }
 }
 
 /// All items of a node's configuration.

@@ -446,6 +446,7 @@ fn facts(content: Hash, meta: &Meta, found: &WalkEntry, accounts: &Accounts) -> 
         link: found.link.as_deref().map(|(target, _)| target.clone()),
         relies_on_acl: meta.mode & 0o004 == 0 && has_acl(&found.path),
         relies_on_directory: meta.mode & 0o004 != 0 && found.is_in_private_directory,
+        is_enclosed: found.is_enclosed,
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! A container's links are never followed. Each counts as a file whose content is its target's path.
 
+use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,8 @@ pub(crate) struct Walk {
     pub(crate) partial: bool,
     /// The last outermost directory below a root that other users cannot enter.
     private_directory: Option<PathBuf>,
+    /// For each directory that has been examined, whether other users cannot reach its entries.
+    closed_directories: HashMap<PathBuf, bool>,
     names: usize,
     most: usize,
 }
@@ -43,6 +46,8 @@ pub(crate) struct WalkEntry {
     pub(crate) link: Option<Box<(String, Meta)>>,
     pub(crate) end: Resolved,
     pub(crate) is_in_private_directory: bool,
+    /// Whether other users cannot enter some directory on the way to the file.
+    pub(crate) is_enclosed: bool,
 }
 
 /// The object that a path resolves to.
@@ -179,6 +184,24 @@ impl Walk {
         self.private_directory.as_ref().is_some_and(|directory| path.starts_with(directory))
     }
 
+    /// Whether other users cannot enter a directory above `path`, or above its target if it is a link.
+    fn is_enclosed(&mut self, path: &Path, is_link: bool) -> bool {
+        let target = is_link.then(|| path.canonicalize().ok()).flatten();
+        let paths = std::iter::once(path).chain(target.as_deref());
+        paths.filter_map(Path::parent).any(|parent| self.is_closed(parent))
+    }
+
+    fn is_closed(&mut self, directory: &Path) -> bool {
+        if let Some(is_closed) = self.closed_directories.get(directory) {
+            return *is_closed;
+        }
+
+        let is_closed =
+            is_private_directory(directory) || self.is_enclosed(directory, directory.is_symlink());
+        self.closed_directories.insert(directory.to_owned(), is_closed);
+        is_closed
+    }
+
     fn stop(&mut self, root: &Path, sentence: &str) -> Option<()> {
         self.problem(root, format!("{sentence}: narrow the patterns, or exclude paths with `!`"));
         None
@@ -243,7 +266,9 @@ impl Walk {
 
     fn found(&mut self, path: &Path, linked: bool, end: Resolved) {
         let is_in_private_directory = self.is_in_private_directory(path);
-        let entry = |path, link, end| WalkEntry { path, link, end, is_in_private_directory };
+        let is_enclosed = self.is_enclosed(path, linked);
+        let entry =
+            |path, link, end| WalkEntry { path, link, end, is_in_private_directory, is_enclosed };
 
         let Some(text) = path.to_str() else {
             let sentence = "its name is not UTF-8: rename it, or exclude it with a `!` pattern";

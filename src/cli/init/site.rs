@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use vipward_discovery::{Balancer, Discovery};
-use vipward_host::consistency::Settings;
+use vipward_host::consistency::{Settings, unreadable_files};
+use vipward_manifest::Manifest;
 
 use super::files::NewFile;
 use super::{Failure, pull_drop_in};
@@ -28,17 +29,21 @@ pub(super) struct Examination {
 pub(super) fn examine(
     NodeIdentity { config, me, .. }: &NodeIdentity,
 ) -> Result<Examination, Failure> {
+    let settings = Settings::new(config, *me);
     let will_run_as_root = pull_drop_in::missing(config, Some(*me)).is_some();
-    let private = if will_run_as_root {
-        Vec::new()
+    let (manifest, private) = if will_run_as_root || settings.wanted.files.is_empty() {
+        (settings.scan_files().unwrap_or_default(), Vec::new())
     } else {
-        unreadable_private_files(&Settings::new(config, *me))?
+        let manifest = ServiceUnit::read().scan(&settings).map_err(Failure::Failed)?;
+        let private = unreadable_private_files(&settings, &manifest)?;
+        (manifest, private)
     };
 
     let found = Discovery::run();
     let balancer = site::monitored(config, *me, &found);
 
     let mut warnings = Vec::from_iter(fit::access_warning(&private));
+    warnings.extend(site::transmitted_files_warning(&manifest, settings.wanted.applied.as_ref()));
     warnings.extend(
         balancer.into_iter().flat_map(|it| site::gaps(config, *me, it)).map(|it| it.message),
     );
@@ -60,13 +65,11 @@ fn stopping_unit(balancer: &Balancer) -> Option<String> {
     if is_docker { Some("docker.service".to_owned()) } else { balancer.unit() }
 }
 
-fn unreadable_private_files(settings: &Settings) -> Result<Vec<(PathBuf, String)>, Failure> {
-    if settings.wanted.files.is_empty() {
-        return Ok(Vec::new());
-    }
-    let unreadable = ServiceUnit::read().unreadable_files(settings).map_err(Failure::Failed)?;
-
-    let (private, mut others): (Vec<_>, Vec<_>) = unreadable
+fn unreadable_private_files(
+    settings: &Settings,
+    manifest: &Manifest,
+) -> Result<Vec<(PathBuf, String)>, Failure> {
+    let (private, mut others): (Vec<_>, Vec<_>) = unreadable_files(manifest)
         .into_iter()
         .partition(|(path, message)| is_denied(message) && needs_access(settings, path));
     if others.is_empty() {

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use vipward_config::Config;
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, is_private};
-use vipward_host::consistency::Settings;
+use vipward_host::consistency::{Settings, unreadable_files};
 use vipward_manifest::{
-    Locator, Patterns, Recommendation, exclusion, literal_pattern, printable, toml_string,
+    Locator, Manifest, Patterns, Recommendation, exclusion, literal_pattern, printable, toml_string,
 };
 use vipward_sys::file::read_regular;
 
@@ -18,7 +18,7 @@ use crate::site::service_unit::{
     unlisted_certificates_warning,
 };
 use crate::site::text::MAX_NAMED_FILES;
-use crate::site::{container, file_list};
+use crate::site::{container, file_list, transmitted_files_warning};
 
 /// The capacity of `consistency.files`, of which `lvs.file` may need one.
 const MAX_PATTERNS: usize = 63;
@@ -56,7 +56,7 @@ impl Subject<'_> {
             );
         }
 
-        self.handle_unreadable(&mut files, Settings::new(config, me));
+        self.handle_access(&mut files, Settings::new(config, me));
         files
     }
 
@@ -90,15 +90,17 @@ impl Subject<'_> {
         }
     }
 
-    /// Excludes the files that the service cannot read, except those that the load balancer uses.
-    fn handle_unreadable(&mut self, files: &mut Recommendation, mut settings: Settings) {
+    /// Excludes the files that the service cannot read, except those that the load balancer uses, and names the private
+    /// files that it can read.
+    fn handle_access(&mut self, files: &mut Recommendation, mut settings: Settings) {
         settings.wanted.files = files.patterns();
         settings.wanted.digest_only.clone_from(&files.digest_only);
         settings.wanted.applied.clone_from(&files.applied);
-        let unreadable = ServiceUnit::read().unreadable_files(&settings).unwrap_or_else(|why| {
+        let manifest = ServiceUnit::read().scan(&settings).unwrap_or_else(|why| {
             self.warn(&format!("the service's access to the files was not tested: {why}"));
-            Vec::new()
+            Manifest::default()
         });
+        self.warnings.extend(transmitted_files_warning(&manifest, files.applied.as_ref()));
 
         let known = self.balancer.map(|it| &it.files).filter(|it| !it.parsed.is_empty());
         let real: Vec<PathBuf> =
@@ -110,7 +112,7 @@ impl Subject<'_> {
                     || path.extension().is_some_and(|it| it == "conf" || it == "cfg" || it == "d")
             }
         };
-        let (used, others): (Vec<_>, Vec<_>) = unreadable
+        let (used, others): (Vec<_>, Vec<_>) = unreadable_files(&manifest)
             .into_iter()
             .partition(|(path, _)| is_used(path) || is_closed_mount(&settings, path));
 

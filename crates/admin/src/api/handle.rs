@@ -56,6 +56,8 @@ pub enum AdminRequest {
     Diff {
         /// The peer's name.
         node: String,
+        /// Whether the caller is root or the daemon's own user, and so may see private files.
+        is_privileged: bool,
         /// Receives the differences, or an error message.
         reply: oneshot::Sender<Result<DiffDocument, String>>,
     },
@@ -300,8 +302,13 @@ impl DaemonHandle {
     /// # Errors
     ///
     /// A message that explains why the comparison failed.
-    pub(super) async fn diff(&self, node: String) -> Result<DiffDocument, String> {
-        let outcome = self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Diff { node, reply }).await;
+    pub(super) async fn diff(
+        &self,
+        node: String,
+        is_privileged: bool,
+    ) -> Result<DiffDocument, String> {
+        let request = |reply| AdminRequest::Diff { node, is_privileged, reply };
+        let outcome = self.ask(DIFF_TIMEOUT, request).await;
         outcome.unwrap_or_else(|| Err("the comparison timed out".to_owned()))
     }
 

@@ -289,8 +289,12 @@ async fn execute(shared: &RouteState, caller: Caller, order: OperatorCommand) ->
     }
 }
 
-async fn diff(State(shared): State<RouteState>, Path(node): Path<String>) -> Response {
-    match shared.handle.diff(node).await {
+async fn diff(
+    State(shared): State<RouteState>,
+    Extension(caller): Extension<Caller>,
+    Path(node): Path<String>,
+) -> Response {
+    match shared.handle.diff(node, caller.is_root_or_daemon()).await {
         Ok(document) => Json(document).into_response(),
         Err(message) => (StatusCode::CONFLICT, Json(MessageBody { message })).into_response(),
     }

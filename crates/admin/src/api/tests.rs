@@ -48,7 +48,7 @@ fn handle(status: Option<Status>) -> DaemonHandle {
                     | AdminRequest::Unloaded { .. },
                     _,
                 ) => {}
-                (AdminRequest::Diff { node, reply }, _) => {
+                (AdminRequest::Diff { node, reply, .. }, _) => {
                     let _ = reply.send(Err(format!("{node} is not heard")));
                 }
                 (AdminRequest::Explain { group, reply }, _) => {

@@ -7,8 +7,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::sleep;
 use vipward_core::{Differences, NodeId};
 use vipward_manifest::{
-    ContentError, Contents, DiffDocument, DiffNodes, Difference, Entry, EntryName, Manifest,
-    compare,
+    ContentError, Contents, DiffDocument, DiffNodes, Difference, Entry, EntryName, FileFacts,
+    Manifest, compare,
 };
 
 use super::{ConfigSnapshot, ConsistencyChecker, ConsistencyError, ManifestPeers, ManifestSession};
@@ -20,6 +20,36 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_NAMED_ENTRIES: usize = 5;
 /// For how many entries the content is fetched and shown.
 const MAX_SHOWN_ENTRIES: usize = 100;
+
+/// The user who reads a diff.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum DiffReader {
+    /// Root, or the daemon's own user, who can fetch any entry with the cluster key.
+    Privileged,
+    /// Any other user of the admin socket.
+    Unprivileged {
+        /// Whether every user can read `vipward.toml`.
+        is_own_configuration_public: bool,
+    },
+}
+
+impl DiffReader {
+    /// Why the reader must not see the content of an entry that these manifests have.
+    fn refusal(self, name: &EntryName, manifests: [&Manifest; 2]) -> Option<&'static str> {
+        let Self::Unprivileged { is_own_configuration_public } = self else { return None };
+        let is_private = match name {
+            // The command runs with the daemon's access.
+            EntryName::Command(_) => return Some("the output may quote a private file; use sudo"),
+            EntryName::File(_) => manifests
+                .into_iter()
+                .filter_map(|manifest| manifest.entries.get(name)?.file.as_ref())
+                .any(FileFacts::is_private),
+            EntryName::Shared => !is_own_configuration_public,
+            EntryName::Package(_) | EntryName::Unmounted(_) => false,
+        };
+        is_private.then_some("the file is private; use sudo")
+    }
+}
 
 impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// Summarizes the differences for the core. Returns `None` if the comparison fails; the core then requests it
@@ -53,7 +83,11 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// # Errors
     ///
     /// [`ConsistencyError`] if `with` is this node, or either manifest is unavailable.
-    pub async fn diff(&self, with: NodeId) -> Result<DiffDocument, ConsistencyError> {
+    pub async fn diff(
+        &self,
+        with: NodeId,
+        reader: DiffReader,
+    ) -> Result<DiffDocument, ConsistencyError> {
         let settings = self.settings();
         if with == settings.me {
             return Err(ConsistencyError::SameNode(settings.name(with).to_owned()));
@@ -74,6 +108,8 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         for difference in differences {
             let contents = if !difference.wants_content() || difference.is_hidden() {
                 Ok(Contents::default())
+            } else if let Some(why) = reader.refusal(&difference.name, [&own.manifest, &theirs]) {
+                Err(why.to_owned())
             } else if fetched >= MAX_SHOWN_ENTRIES {
                 Err(format!(
                     "more than {MAX_SHOWN_ENTRIES} entries differ: this one was not fetched"

@@ -29,9 +29,10 @@ use std::time::Duration;
 
 pub use certificates::certificate_warnings;
 pub use command_output::succeed as run_repair_command;
+pub use compare::DiffReader;
 pub use handle::{Handle, spawn};
 pub use repair_test::PULL_DROP_IN_ADVICE;
-pub use scan::{REFRESH_TIMEOUT, ScanSummary, scan_once};
+pub use scan::{REFRESH_TIMEOUT, ScanSummary, scan_once, unreadable_files};
 pub use serve::ContentCache;
 pub use sync::Suspension;
 use tokio::sync::{Mutex, mpsc, watch};

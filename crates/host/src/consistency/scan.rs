@@ -265,23 +265,22 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
 }
 
 impl Settings {
-    /// The compared files and directories that the calling thread cannot read, each with a message. Blocks.
+    /// The compared files, as the calling thread finds them. Blocks.
     ///
     /// # Errors
     ///
     /// [`ConsistencyError`] if the rules are invalid.
-    pub fn unreadable_files(&self) -> Result<Vec<(PathBuf, String)>, ConsistencyError> {
+    pub fn scan_files(&self) -> Result<Manifest, ConsistencyError> {
         let rules = vipward_manifest::Settings { applied: None, ..self.rules(self.me)? };
-        let manifest = Scanner::new(rules).scan(&ExternalInputs::default());
-        let files = manifest.problems().filter_map(|(name, why)| match name {
-            EntryName::File(path) => Some((path.into(), problem((name, why)))),
-            EntryName::Shared
-            | EntryName::Command(_)
-            | EntryName::Package(_)
-            | EntryName::Unmounted(_) => None,
-        });
-        Ok(files.collect())
+        Ok(Scanner::new(rules).scan(&ExternalInputs::default()))
     }
+}
+
+/// The files and directories of `manifest` that could not be read, each with a message.
+#[must_use]
+pub fn unreadable_files(manifest: &Manifest) -> Vec<(PathBuf, String)> {
+    let problems = manifest.problems();
+    problems.filter_map(|(name, why)| Some((name.path()?.into(), problem((name, why))))).collect()
 }
 
 fn problem((name, why): (&EntryName, &str)) -> String {

@@ -530,3 +530,29 @@ fn the_loadable_digest_covers_the_files_but_not_the_shared_settings() {
     tree.write("nginx.conf", "b\n");
     assert_ne!(scan_unprivileged(&tree, "lb-a").loadable_digest(), original.loadable_digest());
 }
+
+#[test]
+fn a_file_is_private_if_any_directory_on_the_way_to_it_is() {
+    let mut tree = Tree::new(&[("conf/public", ""), ("conf/inner/file", ""), ("outer/file", "")]);
+    tree.wanted.files = vec![format!("{}/**/*", tree.path("conf").display())];
+    symlink("../outer/file", tree.path("conf/link")).unwrap();
+    symlink("../outer", tree.path("conf/linked")).unwrap();
+    let set_mode = |name, mode| {
+        fs::set_permissions(tree.path(name), fs::Permissions::from_mode(mode)).unwrap()
+    };
+    let is_private = |name| tree.entry(name).file.unwrap().is_private();
+
+    for (name, mode) in [("", 0o755), ("conf/inner", 0o750), ("outer", 0o700)] {
+        set_mode(name, mode);
+    }
+    assert!(!is_private("conf/public"));
+    for name in ["conf/inner/file", "conf/link", "conf/linked/file"] {
+        assert!(is_private(name), "{name}");
+    }
+
+    // The directories above the compared one are not part of the configuration.
+    let digest = tree.scan().digest();
+    set_mode("", 0o700);
+    assert!(is_private("conf/public"));
+    assert_eq!(tree.scan().digest(), digest);
+}

@@ -364,12 +364,45 @@ async fn differing_entries_are_named_and_their_lines_are_shown() {
         assert!(named.contains(name), "{named}");
     }
 
-    let document = running.consistency.diff(B).await.unwrap();
+    let document = running.consistency.diff(B, DiffReader::Privileged).await.unwrap();
     let shown = serde_json::to_string(&document).unwrap();
     for (text, is_shown) in [("old", true), ("new", true), ("only there", true), ("b's", false)] {
         assert_eq!(shown.contains(text), is_shown, "{text}: {shown}");
     }
-    assert!(running.consistency.diff(A).await.is_err());
+    assert!(running.consistency.diff(A, DiffReader::Privileged).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unprivileged_reader_sees_no_file_that_is_private_on_either_node() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let node = Node::new();
+    let write = |name: &str, text: &str, mode| {
+        node.write(name, text);
+        fs::set_permissions(node.path(name), fs::Permissions::from_mode(mode)).unwrap();
+    };
+    fs::set_permissions(node.path(""), fs::Permissions::from_mode(0o755)).unwrap();
+    for (name, mode) in [("public", 0o644), ("here", 0o644), ("there", 0o640), ("new", 0o600)] {
+        write(&format!("conf/{name}"), &format!("b: {name}\n"), mode);
+    }
+    node.given_to_the_peer();
+    fs::remove_file(node.path("conf/new")).unwrap();
+    for (name, mode) in [("public", 0o644), ("here", 0o600), ("there", 0o644)] {
+        write(&format!("conf/{name}"), &format!("a: {name}\n"), mode);
+    }
+    let mut running = node.start();
+    running.inventory().await;
+
+    let operator = DiffReader::Unprivileged { is_own_configuration_public: true };
+    for reader in [DiffReader::Privileged, operator] {
+        let shown = running.consistency.diff(B, reader).await.unwrap().render(false);
+        for line in
+            ["a: public", "b: public", "a: here", "b: here", "a: there", "b: there", "b: new"]
+        {
+            let may_see = reader == DiffReader::Privileged || line.ends_with("public");
+            assert_eq!(shown.contains(line), may_see, "{line}: {shown}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -385,7 +418,10 @@ async fn a_failed_comparison_reports_no_result() {
     running.orders.send(repair).await.unwrap();
     let next = running.next().await;
     assert!(matches!(next, Input::PullFinished(_)), "{next:?}");
-    assert_eq!(running.consistency.diff(B).await.unwrap_err().to_string(), "no link leads there");
+    assert_eq!(
+        running.consistency.diff(B, DiffReader::Privileged).await.unwrap_err().to_string(),
+        "no link leads there"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
