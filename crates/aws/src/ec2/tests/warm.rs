@@ -62,9 +62,15 @@ async fn a_timeout_replaces_the_connections() {
 #[tokio::test]
 async fn an_unreachable_endpoint_is_retried_with_backoff() {
     let stub = Stub::new(|_| Reply::Close).await;
-    let _cloud = cloud(&stub).await;
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    assert!(stub.connections() <= 4, "{}", stub.connections());
+    let mut settings = settings(&stub.url);
+    settings.cluster.groups[0].addresses.truncate(1);
+    let began = tokio::time::Instant::now();
+    let _cloud = connect(settings).await;
+
+    // The pauses are 2 s and 4 s, less up to a fifth. Without a retry, the second attempt would take 12 s or more.
+    until(|| stub.requests("DescribeAddresses").len() >= 2).await;
+    until(|| stub.requests("DescribeAddresses").len() >= 3).await;
+    assert!(began.elapsed() >= Duration::from_millis(4_800), "{:?}", began.elapsed());
 }
 
 /// `cargo test --lib ec2::tests::warm -- --ignored --nocapture`
