@@ -39,6 +39,7 @@ use super::peer_queries::LinkPeers;
 use super::providers::Cloud;
 use super::status_feed;
 use crate::drill::Archive;
+use crate::site;
 
 /// The event loop replies in microseconds. If it takes this long, it is stuck.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -158,6 +159,12 @@ impl AdminHandler {
         document.reboot_warnings.extend(super::unloaded_file::warning(self, &document.node));
         document.site_warnings =
             self.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).all();
+        let config = Arc::clone(&self.config.borrow());
+        document.site_warnings.extend(site::limited_checks_warning(
+            &config,
+            self.me,
+            &self.reasons,
+        ));
         for group in &mut document.groups {
             group.probe = self.probes.borrow().get(&group.name).cloned();
         }
@@ -336,7 +343,11 @@ impl AdminHandler {
             }
             api::AdminRequest::LocalProbes { reply } => {
                 let config = Arc::clone(&self.config.borrow());
-                let _ = reply.send(crate::site::probe::findings(&config, self.me).await);
+                let mut findings = site::probe::findings(&config, self.me).await;
+                let limited = site::limited_checks_warning(&config, self.me, &self.reasons);
+                let severity = FindingSeverity::Warning;
+                findings.extend(limited.map(|message| CheckFinding { severity, message }));
+                let _ = reply.send(findings);
             }
             api::AdminRequest::Check { reply } => {
                 let _ = reply.send(self.check().await);

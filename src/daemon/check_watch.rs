@@ -10,12 +10,14 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{CheckKind, Config};
-use vipward_core::{AlarmName, CheckId, Handshakes, Input, NodeId};
+use vipward_core::{AlarmName, CheckId, ClientLimits, Handshakes, Input, NodeId};
+use vipward_discovery::{Balancer, Purpose};
 use vipward_host::Context;
-use vipward_host::checks::{Excuse, FailureReasons, expiry_warning, targeted_vip};
+use vipward_host::checks::{Excuse, FailureReasons, client_limits, expiry_warning, targeted_vip};
 use vipward_host::kernel::{ipv6_network_problem, watch_default_routes};
 
 use super::admin_handler::AdminHandler;
+use super::certificate_watch::CertificateWatch;
 use crate::site::certificates::{self, Survey};
 
 const RESULT_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,13 +30,13 @@ pub(super) fn spawn(context: &Context, handler: &Arc<AdminHandler>, metrics: &Me
     let reasons = handler.reasons.clone();
     let (publish, survey) = watch::channel(None);
     let discovered = Arc::new(Notify::new());
-    context.spawn(super::site_watch::watch_certificates(
-        context.me,
-        config.clone(),
-        Arc::clone(handler),
-        Arc::clone(&discovered),
-        publish,
-    ));
+    let certificates = CertificateWatch {
+        handler: Arc::clone(handler),
+        discovered: Arc::clone(&discovered),
+        latest: publish,
+    };
+    context.spawn(certificates.run());
+    context.spawn(super::site_watch::serve_rediscovery(Arc::clone(handler)));
     context.spawn(report_handshakes(context.inputs.clone(), survey.clone()));
     context.spawn(watch_results(context.clone(), config.clone(), reasons, survey, metrics.clone()));
     context.spawn(watch_default_routes(context.clone(), config.clone()));
@@ -69,7 +71,7 @@ async fn watch_results(
 ) {
     let mut blind = Alarm::new(AlarmName::CheckBlind, context.inputs.clone());
     let mut alarm = Alarm::new(AlarmName::ServiceCertificate, context.inputs.clone());
-    let mut reported_expired = None;
+    let (mut reported_expired, mut reported_limits) = (None, ClientLimits::default());
     loop {
         sleep(RESULT_INTERVAL).await;
         let config = Arc::clone(&config.borrow());
@@ -88,33 +90,49 @@ async fn watch_results(
         alarm.set(problems).await;
 
         let expired = expired_certificates(&config, context.me, &results, survey.borrow().as_ref());
-        if let Some(names) = expired.filter(|names| reported_expired.as_ref() != Some(names)) {
+        if expired != reported_expired {
             // This fails only while the daemon is stopping.
-            let _ = context.inputs.send(Input::ExpiredCertificates(names.clone())).await;
-            reported_expired = Some(names);
+            let _ = context.inputs.send(Input::ExpiredCertificates(expired.clone())).await;
+            reported_expired = expired;
+        }
+
+        let limits = results.balancer().as_deref().map(service_limits).unwrap_or_default();
+        if limits != reported_limits {
+            // This fails only while the daemon is stopping.
+            let _ = context.inputs.send(Input::ClientLimits(limits)).await;
+            reported_limits = limits;
         }
     }
 }
 
-/// The names of the expired certificates; `None` while the first survey or the first run of an HTTPS check is pending.
+fn service_limits(balancer: &Balancer) -> ClientLimits {
+    client_limits(
+        balancer.all_listeners().filter(|listener| listener.frontend.purpose == Purpose::Service),
+    )
+}
+
+/// The names of the expired certificates; `None` until the survey is complete, and every HTTPS check has had a run that no
+/// limit has rejected.
 fn expired_certificates(
     config: &Config,
     me: NodeId,
     results: &FailureReasons,
     survey: Option<&Survey>,
 ) -> Option<Vec<Arc<str>>> {
-    if survey.is_none() && results.balancer().is_some() {
-        return None;
-    }
-    let mut names: BTreeSet<_> = survey.iter().flat_map(|survey| survey.expired.clone()).collect();
+    let mut names = match survey {
+        Some(survey) => BTreeSet::from_iter(survey.expired.clone()?),
+        None if results.balancer().is_some() => return None,
+        None => BTreeSet::new(),
+    };
 
     for (id, check) in (0..=u8::MAX).map(CheckId).zip(config.checks_of(me)) {
         let CheckKind::Http { url } = &check.kind else { continue };
+        let was_limited = results.last_run(id).is_some_and(|run| run.limited_at.is_some());
         match results.certificate(id) {
             Some(validity) if validity.time_to_expiry().is_zero() => {
                 names.insert(certificates::name(Some(url.server_name()), url.port()));
             }
-            None if url.is_https() && !results.has_run(id) => return None,
+            None if url.is_https() && (was_limited || !results.has_run(id)) => return None,
             Some(_) | None => {}
         }
     }

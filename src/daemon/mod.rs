@@ -44,6 +44,7 @@ mod admin_handler;
 mod admin_overload;
 mod arbiter_findings;
 mod bridge;
+mod certificate_watch;
 mod certificates;
 mod check_watch;
 mod commands;

@@ -7,22 +7,19 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use vipward_config::Config;
-use vipward_core::{CertificateState, NodeId, RoleName};
+use vipward_core::{NodeId, RoleName};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::Load;
 use vipward_sys::{clock, procfs};
 
 use super::admin_handler::AdminHandler;
-use crate::site::certificates::Survey;
 use crate::site::{self, GapKind};
 
 /// How often to look for a reason to repeat the examination early.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
-const EXAMINATION_INTERVAL: Duration = Duration::from_secs(60);
-/// The load balancer may log each aborted handshake.
-const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(600);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const EXAMINATION_INTERVAL: Duration = Duration::from_secs(60);
 const UNRESOLVED_ADDRESS: &str = "the daemon cannot resolve a variable in a `bind` line of HAProxy, so a check of that listener \
     fails at `maxconn`; define the variable with `presetenv`, or in HAProxy's systemd unit where every user can read it";
 
@@ -30,7 +27,7 @@ const UNRESOLVED_ADDRESS: &str = "the daemon cannot resolve a variable in a `bin
 #[derive(Default)]
 pub(super) struct Warnings {
     examination: Vec<String>,
-    certificates: Vec<String>,
+    pub(super) certificates: Vec<String>,
 }
 
 impl Warnings {
@@ -87,6 +84,16 @@ pub(super) async fn watch(
     }
 }
 
+/// Describes the load balancer again whenever a check or the certificate survey requests that.
+pub(super) async fn serve_rediscovery(handler: Arc<AdminHandler>) {
+    let handler = &*handler;
+    let rediscover = || async move {
+        let config = Arc::clone(&handler.config.borrow());
+        discover(&config, handler.me, handler).await
+    };
+    handler.reasons.rediscovery().serve(rediscover).await;
+}
+
 async fn owned_vips(config: &Config, handler: &AdminHandler) -> Vec<IpAddr> {
     let status = handler.status().await;
     let mastered = status.iter().flat_map(|it| &it.groups).filter(|it| it.role == RoleName::Master);
@@ -117,7 +124,7 @@ async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> V
         let is_stopping = !balancer.is_listening()
             && checks.balancer().is_some_and(|known| known.pid == balancer.pid);
         if !is_stopping {
-            checks.set_balancer(balancer.clone());
+            checks.set_balancer(balancer.clone(), Load::latest(balancer.pid));
         }
 
         let gaps = site::gaps(&config, me, balancer).into_iter();
@@ -128,70 +135,11 @@ async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> V
     examination.await.unwrap_or_default()
 }
 
-/// Surveys the certificates periodically, and after a reload, which may have replaced them.
-pub(super) async fn watch_certificates(
-    me: NodeId,
-    config: watch::Receiver<Arc<Config>>,
-    handler: Arc<AdminHandler>,
-    discovered: Arc<Notify>,
-    latest: watch::Sender<Option<Survey>>,
-) {
-    let (mut examined, mut due) = (None, clock::now());
-    loop {
-        if let Some(balancer) = handler.reasons.balancer().filter(|balancer| is_running(balancer)) {
-            let config = Arc::clone(&config.borrow());
-            let checks: Vec<_> = config.checks_of(me).cloned().collect();
-            let inside = balancer.container.as_ref().map(|container| container.listeners.clone());
-            let state = Some((
-                balancer.listeners.clone(),
-                inside,
-                checks.clone(),
-                latest_load(&handler).await,
-            ));
-
-            if state != examined || clock::now() >= due {
-                let destinations: Vec<_> = config
-                    .groups
-                    .iter()
-                    .flat_map(|group| site::destinations(&config, group, me))
-                    .collect();
-                let mut survey = site::certificates::survey(balancer, &destinations, &checks).await;
-                survey.omit_host("localhost");
-                survey.omit_host(&rustix::system::uname().nodename().to_string_lossy());
-                if let Some(node) = config.nodes.get(me.index()) {
-                    survey.omit_host(&node.name);
-                }
-
-                handler
-                    .site_warnings
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .certificates
-                    .clone_from(&survey.unmonitored);
-
-                // Just after a reload, an old worker may have responded.
-                let is_unconfirmed = state != examined
-                    && survey.results.values().any(|result| *result != CertificateState::Valid);
-                let is_overdue =
-                    !survey.expiring.is_empty() || !survey.expiring_with_check.is_empty();
-                let interval = if !is_overdue && !is_unconfirmed && !survey.has_silent_listener {
-                    CERTIFICATE_INTERVAL
-                } else {
-                    EXAMINATION_INTERVAL
-                };
-                (examined, due) = (state, clock::now() + interval);
-                latest.send_replace(Some(survey));
-            }
-        }
-        let _ = timeout(POLL_INTERVAL, discovered.notified()).await;
-    }
-}
-
-async fn latest_load(handler: &AdminHandler) -> Option<Load> {
+pub(super) async fn latest_load(handler: &AdminHandler) -> Option<Load> {
     let pid = handler.reasons.balancer()?.pid;
     spawn_blocking(move || Load::latest(pid)).await.ok()?
 }
 
-fn is_running(balancer: &Balancer) -> bool {
+pub(super) fn is_running(balancer: &Balancer) -> bool {
     procfs::exists(balancer.pid)
 }

@@ -14,7 +14,8 @@ use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Config, VipProbe};
 use vipward_core::{
-    AddressId, AlarmName, GroupId, GroupStatus, Input, NodeId, RoleName, Status, Timestamp,
+    AddressId, AlarmName, ClientLimits, GroupId, GroupStatus, Input, NodeId, RoleName, Status,
+    Timestamp,
 };
 use vipward_host::kernel::real_server_vips;
 use vipward_host::lvs::LvsStatus;
@@ -138,6 +139,8 @@ impl VipProbes {
                 );
             }
 
+            tracker.set_master_limits(master_limits(group, status.borrow().as_ref()));
+
             recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
             if let Some(outage) = tracker.record(sample)
                 && recorded.len() < MAX_RECORDS_PER_MINUTE
@@ -203,6 +206,12 @@ impl VipProbes {
 
 fn group_status<'a>(probe: &GroupProbe, status: Option<&'a Status>) -> Option<&'a GroupStatus> {
     status?.groups.iter().find(|group| group.group == probe.id)
+}
+
+fn master_limits(probe: &GroupProbe, status: Option<&Status>) -> ClientLimits {
+    let master = group_status(probe, status).and_then(|group| group.master);
+    let mut peers = status.into_iter().flat_map(|status| &status.peers);
+    peers.find(|peer| Some(peer.node) == master).map(|peer| peer.client_limits).unwrap_or_default()
 }
 
 /// Why a request from this node would not show what clients see.

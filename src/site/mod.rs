@@ -8,6 +8,7 @@ pub(crate) mod container;
 mod engine;
 pub(crate) mod fit;
 mod gaps;
+mod limits;
 mod private_files;
 pub(crate) mod probe;
 pub(crate) mod return_routes;
@@ -19,6 +20,7 @@ mod unverified;
 
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
 pub(crate) use gaps::{GapKind, gaps};
+pub(crate) use limits::{limited_checks_warning, rejection_warning};
 pub(crate) use private_files::transmitted_files_warning;
 pub(crate) use text::{error_log, file_list};
 pub(crate) use traffic::{Ports, client_address, destinations, local_addresses, port_ranges};

@@ -3,6 +3,7 @@
 mod certificates;
 mod comparative;
 mod files;
+mod limits;
 
 use std::fs;
 use std::net::TcpStream;
@@ -333,7 +334,7 @@ fn requests_are_adapted_to_the_listener_or_refused() {
             "server { listen 80; error_page 400 /; location / { proxy_pass http://127.0.0.1:1; } }",
         );
         let (output, file) = node.init(LAN);
-        node.assert_has(&(output + &file), &["because of the backends", "tcp = \"127.0.0.1:80\""]);
+        node.assert_has(&(output + &file), &["has failed at a backend", "tcp = \"127.0.0.1:80\""]);
 
         node.start_haproxy("frontend database\n mode tcp\n bind :5432");
         let (output, file) = node.init(LAN);

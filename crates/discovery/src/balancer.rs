@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -123,8 +124,37 @@ impl Balancer {
     /// Whether the load balancer has a listener, in the host's network or in its container's.
     #[must_use]
     pub fn is_listening(&self) -> bool {
-        !self.listeners.is_empty()
-            || self.container.as_ref().is_some_and(|container| !container.listeners.is_empty())
+        self.all_listeners().next().is_some()
+    }
+
+    /// The listeners in the host's network, or in the container's.
+    pub fn all_listeners(&self) -> impl Iterator<Item = &Listener> {
+        self.listeners
+            .iter()
+            .chain(self.container.iter().flat_map(|container| &container.listeners))
+    }
+
+    /// The listeners at which a connection to `address` on this host may arrive. A container's ports can be published
+    /// under any number.
+    pub fn listeners_at(&self, address: SocketAddr) -> impl Iterator<Item = &Listener> {
+        self.all_listeners().filter(move |listener| {
+            let has_address =
+                listener.address.port() == address.port() && listener.accepts(address.ip());
+            listener.is_tcp() && (has_address || self.has_own_network())
+        })
+    }
+
+    /// Adds the limits of an `earlier` description. A limit that is deleted from the files applies until the next reload.
+    pub fn keep_limits_of(&mut self, earlier: &Self) {
+        let inside = self.container.iter_mut().flat_map(|container| &mut container.listeners);
+        for Listener { address, frontend } in self.listeners.iter_mut().chain(inside) {
+            for known in earlier.all_listeners().filter(|known| known.address == *address) {
+                frontend.counts_connections |= known.frontend.counts_connections;
+                frontend.counts_requests |= known.frontend.counts_requests;
+                frontend.limits_clients |= known.frontend.limits_clients;
+                frontend.drops_silently |= known.frontend.drops_silently;
+            }
+        }
     }
 
     /// How to find this load balancer again after a restart.

@@ -81,6 +81,10 @@ pub struct Frontend {
     pub counts_connections: bool,
     /// Whether valid requests count towards a limit for their client.
     pub counts_requests: bool,
+    /// Whether HAProxy may reject a client because of what a stick table has recorded about it.
+    pub limits_clients: bool,
+    /// Whether one of HAProxy's rules leaves a client waiting, instead of closing its connection.
+    pub drops_silently: bool,
 }
 
 impl Frontend {

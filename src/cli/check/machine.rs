@@ -2,17 +2,20 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 
+use tokio::task::spawn_blocking;
 use vipward_admin::api::CheckDocument;
 use vipward_config::{Address, Config, Node};
 use vipward_core::{CheckEffect, CheckState, NodeId};
+use vipward_discovery::{Balancer, Discovery};
 use vipward_host::checks::{self, CheckOutcome};
 use vipward_host::kernel;
 use vipward_host::prevention::{ena_warning, is_available};
 
 use super::super::print::err;
 use super::Findings;
-use crate::daemon;
+use crate::{daemon, site};
 
 /// The directories that the systemd unit creates when the service starts.
 const UNIT_DIRECTORIES: [&str; 2] = ["/var/lib/vipward", "/run/vipward"];
@@ -40,11 +43,14 @@ pub(super) fn check_stopped_node(config: &Config, findings: &mut Findings) {
 
 /// Tries every health check. A failure is an error if the check is fatal or cannot be run.
 pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findings) {
-    let mut tried = checks::run_once(config, me).await;
+    let found = spawn_blocking(Discovery::run).await.unwrap_or_default();
+    let balancer = site::monitored(config, me, &found).cloned().map(Arc::new);
+    let config = &without_counted_checks(config, balancer.as_deref());
+    let mut tried = checks::run_once(config, me, balancer.as_ref()).await;
 
     // The daemon also tolerates a single failure, such as a timeout on a busy machine.
     if tried.iter().any(|(_, outcome)| matches!(outcome, CheckOutcome::Failed(_))) {
-        tried = checks::run_once(config, me).await;
+        tried = checks::run_once(config, me, balancer.as_ref()).await;
     }
 
     if !tried.is_empty() && rustix::process::geteuid().is_root() {
@@ -57,6 +63,12 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
     for ((name, tried), check) in tried.into_iter().zip(config.checks_of(me)) {
         match tried {
             CheckOutcome::Passed => findings.good(format_args!("check {name}: passes")),
+            CheckOutcome::Limited => {
+                if let Some(balancer) = &balancer {
+                    let warning = site::rejection_warning(config, balancer.proxy, &name);
+                    err(format_args!("warning: {warning}"));
+                }
+            }
             CheckOutcome::Failed(why) if check.effect == CheckEffect::Fatal => {
                 findings.problem(&format!("check {name}: fails: {why}; {FATAL_ADVICE}"))
             }
@@ -64,6 +76,15 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
             CheckOutcome::NotRunnable(why) => findings.problem(&format!("check {name}: {why}")),
         }
     }
+}
+
+/// Leaves the certificate checks to the daemon if they would count towards a limit.
+fn without_counted_checks(config: &Config, balancer: Option<&Balancer>) -> Config {
+    let mut config = config.clone();
+    config
+        .checks
+        .retain(|check| !balancer.is_some_and(|balancer| checks::takes_turns(check, balancer)));
+    config
 }
 
 /// Reports the health check results of a running daemon.

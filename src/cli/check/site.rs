@@ -55,7 +55,7 @@ pub(super) async fn check(
             groups.iter().flat_map(|it| site::destinations(config, it, me)).collect();
         let checks: Vec<_> = config.checks_of(me).cloned().collect();
         let survey =
-            site::certificates::survey(balancer.clone().into(), &destinations, &checks).await;
+            site::certificates::survey(balancer.clone().into(), &destinations, &checks, None).await;
         warnings.extend([survey.expiring, survey.expiring_with_check, survey.unmonitored].concat());
 
         for group in groups {

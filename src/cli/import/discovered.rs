@@ -51,7 +51,9 @@ pub(super) fn settings(text: &str) -> Option<DiscoveredSettings> {
         let Some(probe) = target.and_then(|it| subject.probe(&it)) else { continue };
 
         settings.group_lines.insert(group.name.clone(), vec![probe.to_toml()]);
-        rules.push(format!("TCP {} from all nodes to the VIP (probe)", probe.port));
+        if !probe.is_disabled() {
+            rules.push(format!("TCP {} from all nodes to the VIP (probe)", probe.port));
+        }
         probes.push(probe);
     }
     rules.dedup();
@@ -127,9 +129,9 @@ fn failing_checks(config: &Config, me: NodeId) -> Vec<String> {
     let mut config = config.clone();
     config.checks.retain(|it| !matches!(it.kind, CheckKind::Command { .. }));
 
-    let outcomes = block_on(run_once(&config, me)).unwrap_or_default();
+    let outcomes = block_on(run_once(&config, me, None)).unwrap_or_default();
     let failures = outcomes.into_iter().filter_map(|(name, outcome)| match outcome {
-        CheckOutcome::Passed => None,
+        CheckOutcome::Passed | CheckOutcome::Limited => None,
         CheckOutcome::Failed(why) | CheckOutcome::NotRunnable(why) => {
             Some(printable(&format!("the imported check {name} fails on this node: {why}")))
         }

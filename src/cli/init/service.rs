@@ -306,6 +306,6 @@ fn process_check_passes(config: &Config, me: NodeId) -> bool {
     config.checks.retain(|it| matches!(it.kind, CheckKind::Process { .. }));
     config.checks.iter_mut().for_each(|it| it.timeout = PROCESS_SEARCH_TIMEOUT);
 
-    let outcomes = block_on(run_once(&config, me)).unwrap_or_default();
+    let outcomes = block_on(run_once(&config, me, None)).unwrap_or_default();
     outcomes.iter().all(|(_, outcome)| matches!(outcome, CheckOutcome::Passed))
 }

@@ -11,6 +11,7 @@ use crate::site::{file_list, port_ranges};
 
 const NEEDS_VIP: &str = "its listener is bound only to the VIP; let the load balancer also listen on 127.0.0.1 with that port";
 const NO_RESPONSE: &str = "a TLS handshake returned none; if the listener requires a server name, add an HTTPS check with that `host`";
+const REJECTED: &str = "HAProxy has not answered a TLS handshake; exempt the loopback address from its limits for each client";
 
 /// The certificates that one listener has presented.
 struct Observation<'a> {
@@ -18,6 +19,7 @@ struct Observation<'a> {
     presented: BTreeSet<&'a [u8]>,
     /// Those that are known to come from a particular file.
     identified: BTreeSet<&'a [u8]>,
+    has_rejected: bool,
 }
 
 impl Survey {
@@ -31,7 +33,7 @@ impl Survey {
         let mut silent: BTreeMap<&str, BTreeSet<u16>> = BTreeMap::new();
         let mut unobserved = BTreeSet::new();
 
-        for Observation { listener, presented, identified } in observations.values() {
+        for Observation { listener, presented, identified, has_rejected } in observations.values() {
             let port = listener.address.port();
             let servers =
                 listener.frontend.tls_servers.iter().filter(|server| server.is_selectable());
@@ -40,7 +42,9 @@ impl Survey {
 
             let is_unknown = !listener.frontend.tls
                 && checked.iter().all(|(checked_port, _)| *checked_port != port);
-            if presented.is_empty() && (is_unknown || !missed.is_empty()) {
+            if *has_rejected {
+                silent.entry(REJECTED).or_default().insert(port);
+            } else if presented.is_empty() && (is_unknown || !missed.is_empty()) {
                 let reason = if destinations.contains(&listener.address.ip()) {
                     NEEDS_VIP
                 } else {
@@ -81,7 +85,10 @@ fn observe<'a>(
             listener,
             presented: BTreeSet::new(),
             identified: BTreeSet::new(),
+            has_rejected: false,
         });
+        observation.has_rejected |= handshake.was_rejected;
+
         let Some(certificate) = handshake.certificate() else { continue };
         observation.presented.insert(&certificate.der);
 

@@ -19,13 +19,13 @@ use tokio::time::{sleep, timeout};
 use vipward_config::{Check, CheckKind};
 use vipward_core::{CertificateState, Handshakes};
 use vipward_discovery::{Balancer, Listener};
-use vipward_host::checks::expiry_warning;
+use vipward_host::checks::{HandshakeTurns, TURN_INTERVAL, TurnTaker, expiry_warning};
 use vipward_sys::http::{
     Certificate, HttpOptions, HttpTarget, Presented, ProxyProtocol, presented_certificate,
 };
 
 pub(crate) use self::plan::listeners;
-use super::{client_address, local_addresses};
+use super::{client_address, local_addresses, port_ranges};
 
 const MAX_HANDSHAKES: usize = 1024;
 const CONCURRENT_HANDSHAKES: usize = 4;
@@ -41,13 +41,14 @@ pub(crate) struct Survey {
     pub(crate) expiring: Vec<String>,
     /// The same warnings for the certificates that a check reports.
     pub(crate) expiring_with_check: Vec<String>,
-    /// The names of the expired certificates that every release examines.
-    pub(crate) expired: Vec<String>,
+    /// The names of the expired certificates that every release examines; `None` unless the list is complete. A peer takes
+    /// every other certificate for valid.
+    pub(crate) expired: Option<Vec<String>>,
     /// The known results, which the nodes compare.
     pub(crate) results: Handshakes,
     /// Warnings about the certificates that could not be read.
     pub(crate) unmonitored: Vec<String>,
-    /// Whether a listener has presented no certificate at all.
+    /// Whether a listener has presented no certificate at all, or has rejected a handshake.
     pub(crate) has_silent_listener: bool,
 }
 
@@ -60,14 +61,17 @@ struct Handshake<'a> {
     /// Whether release 0.4.0 makes this handshake too. It assumes that a peer lists no other certificate as expired.
     is_in_every_release: bool,
     response: Option<Presented>,
+    /// Whether a limit for each client may have prevented a response.
+    was_rejected: bool,
 }
 
 /// Surveys a discovered load balancer, including a container's published ports. `destinations` are the addresses at which
-/// clients arrive.
+/// clients arrive. Without the daemon's `turns`, the listeners that count connections are omitted.
 pub(crate) async fn survey(
     balancer: Arc<Balancer>,
     destinations: &[IpAddr],
     checks: &[Check],
+    turns: Option<&HandshakeTurns>,
 ) -> Survey {
     let local = local_addresses().await;
     let checked: Vec<_> = checks.iter().filter_map(|check| checked(check, &local)).collect();
@@ -78,14 +82,24 @@ pub(crate) async fn survey(
     };
     let further = search.await.unwrap_or_default();
 
-    let mut survey = examine(&balancer.listeners, &further.listeners, destinations, &checked).await;
+    let mut survey =
+        examine(&balancer.listeners, &further.listeners, destinations, &checked, turns).await;
     survey.unmonitored.extend(further.warnings);
     survey
 }
 
 /// Surveys the listeners of a load balancer that has no checks yet.
 pub(crate) async fn survey_listeners(listeners: &[Listener], destinations: &[IpAddr]) -> Survey {
-    examine(listeners, &[], destinations, &[]).await
+    examine(listeners, &[], destinations, &[], None).await
+}
+
+/// How long the daemon's survey waits for its turns at least; zero unless a listener counts connections.
+pub(crate) fn paced_duration(balancer: &Balancer) -> Duration {
+    let listeners: Vec<_> = balancer.all_listeners().cloned().collect();
+    let handshakes = plan::handshakes(&listeners, &[], &[]);
+
+    let counted = handshakes.iter().take(MAX_HANDSHAKES).filter(|handshake| handshake.is_counted());
+    counted.map(|_| TURN_INTERVAL).sum()
 }
 
 /// Identifies a certificate in the same way on every node. The result follows the words "the certificate".
@@ -101,6 +115,7 @@ async fn examine(
     further: &[Listener],
     destinations: &[IpAddr],
     checked: &[Checked],
+    turns: Option<&HandshakeTurns>,
 ) -> Survey {
     let mut survey = Survey::default();
     let mut handshakes = plan::handshakes(own, further, checked);
@@ -110,17 +125,55 @@ async fn examine(
     }
 
     let local = local_addresses().await;
-    let targets: Vec<_> = handshakes.iter().map(|handshake| handshake.target(&local)).collect();
-    let responses = stream::iter(targets).map(read).buffered(CONCURRENT_HANDSHAKES);
-    let responses: Vec<_> = responses.take_until(sleep(SURVEY_TIMEOUT)).collect().await;
-    for (handshake, response) in handshakes.iter_mut().zip(responses) {
-        handshake.response = response;
+    let has_finished = read_uncounted(&mut handshakes, &local).await;
+    match turns {
+        Some(turns) => read_counted(&mut handshakes, &local, turns).await,
+        None => survey.omit_counted(&mut handshakes),
     }
 
+    let is_complete = has_finished && !handshakes.iter().any(|handshake| handshake.was_rejected);
+    survey.expired = is_complete.then(|| expired(&handshakes));
     survey.add_expiry(&handshakes, checked);
     survey.add_results(&handshakes);
     survey.add_gaps(&handshakes, destinations, checked);
     survey
+}
+
+/// Makes the handshakes that need no turn. Returns whether all have ended within the time limit.
+async fn read_uncounted(handshakes: &mut [Handshake<'_>], local: &[IpAddr]) -> bool {
+    let mut uncounted: Vec<_> =
+        handshakes.iter_mut().filter(|handshake| !handshake.is_counted()).collect();
+    let targets: Vec<_> = uncounted.iter().map(|handshake| handshake.target(local)).collect();
+
+    // A limit can also apply to a client's concurrent connections.
+    let is_limited = uncounted.iter().any(|handshake| handshake.listener.frontend.limits_clients);
+    let concurrency = if is_limited { 1 } else { CONCURRENT_HANDSHAKES };
+    let responses = stream::iter(targets).map(read).buffered(concurrency);
+    let responses: Vec<_> = responses.take_until(sleep(SURVEY_TIMEOUT)).collect().await;
+
+    let has_finished = responses.len() == uncounted.len();
+    for (handshake, response) in uncounted.iter_mut().zip(responses) {
+        handshake.record(response, local);
+    }
+    has_finished
+}
+
+/// Makes the handshakes with the listeners that count connections, one in each turn.
+async fn read_counted(handshakes: &mut [Handshake<'_>], local: &[IpAddr], turns: &HandshakeTurns) {
+    for handshake in handshakes {
+        let Some(target) = handshake.target(local).filter(|_| handshake.is_counted()) else {
+            continue;
+        };
+        turns.take(TurnTaker::Survey).await;
+        handshake.record(read(Some(target)).await, local);
+    }
+}
+
+fn expired(handshakes: &[Handshake<'_>]) -> Vec<String> {
+    let expired = handshakes.iter().filter(|handshake| {
+        handshake.is_in_every_release && handshake.state() == Some(CertificateState::Expired)
+    });
+    expired.map(Handshake::label).collect()
 }
 
 async fn read(target: Option<HttpTarget>) -> Option<Presented> {
@@ -145,6 +198,25 @@ impl Survey {
         self.results.retain(|label, _| !starts.iter().any(|start| label.starts_with(start)));
     }
 
+    /// Makes the results that the nodes compare unknown, because the load balancer may have loaded other certificates.
+    pub(crate) fn withdraw_results(&mut self) {
+        self.results.clear();
+        self.expired = None;
+    }
+
+    /// Leaves the listeners that count connections to the daemon.
+    fn omit_counted(&mut self, handshakes: &mut Vec<Handshake<'_>>) {
+        let counted = handshakes.extract_if(.., |handshake| handshake.is_counted());
+        let ports = port_ranges(&counted.map(|handshake| handshake.port()).collect()).join(", ");
+
+        self.unmonitored.extend((!ports.is_empty()).then(|| {
+            format!(
+                "this command has not examined the certificates on TCP {ports}, because HAProxy counts each client's \
+                 connections there; the daemon examines one every {TURN_INTERVAL:?} (docs/certificates.md)"
+            )
+        }));
+    }
+
     /// Reports each certificate of a port once, however many names it has.
     fn add_expiry(&mut self, handshakes: &[Handshake<'_>], checked: &[Checked]) {
         let with_check: BTreeSet<_> = handshakes
@@ -157,9 +229,6 @@ impl Survey {
         for handshake in handshakes {
             let Some(Certificate { validity, der, .. }) = handshake.certificate() else { continue };
             self.ports.insert(handshake.port());
-            if handshake.is_in_every_release && validity.time_to_expiry().is_zero() {
-                self.expired.push(handshake.label());
-            }
 
             let identity = (handshake.port(), der);
             let warnings = if with_check.contains(&identity) {
@@ -187,7 +256,21 @@ impl Survey {
     }
 }
 
-impl Handshake<'_> {
+impl<'a> Handshake<'a> {
+    fn new(listener: &'a Listener, name: Option<String>) -> Self {
+        Self { listener, name, is_in_every_release: false, response: None, was_rejected: false }
+    }
+
+    fn is_counted(&self) -> bool {
+        self.listener.frontend.counts_connections
+    }
+
+    fn record(&mut self, response: Option<Presented>, local: &[IpAddr]) {
+        let may_be_rejected = self.listener.frontend.limits_clients && self.target(local).is_some();
+        self.was_rejected = response.is_none() && may_be_rejected;
+        self.response = response;
+    }
+
     fn port(&self) -> u16 {
         self.listener.address.port()
     }
@@ -210,13 +293,15 @@ impl Handshake<'_> {
     fn certificate(&self) -> Option<&Certificate> {
         match self.response.as_ref()? {
             Presented::Certificate(certificate) => Some(certificate),
-            Presented::UnknownName => None,
+            Presented::UnknownName | Presented::Unreadable => None,
         }
     }
 
     fn state(&self) -> Option<CertificateState> {
-        let Presented::Certificate(certificate) = self.response.as_ref()? else {
-            return self.name.as_ref().map(|_| CertificateState::Wrong);
+        let certificate = match self.response.as_ref()? {
+            Presented::Certificate(certificate) => certificate,
+            Presented::UnknownName => return self.name.as_ref().map(|_| CertificateState::Wrong),
+            Presented::Unreadable => return None,
         };
 
         Some(if certificate.validity.time_to_expiry().is_zero() {

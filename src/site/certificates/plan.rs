@@ -20,8 +20,7 @@ pub(super) fn handshakes<'a>(
     let mut other_names = Vec::new();
 
     for listener in distinct(own.iter().chain(further)) {
-        let handshake =
-            |name| Handshake { listener, name, is_in_every_release: false, response: None };
+        let handshake = |name| Handshake::new(listener, name);
         let checks = checked.iter().filter(|(port, _)| *port == listener.address.port());
         planned.extend(checks.map(|(_, name)| handshake(name.clone())));
 
@@ -77,12 +76,8 @@ fn in_every_release<'a>(own: &'a [Listener], checked: &[Checked]) -> Vec<Handsha
 
         let listener =
             own.iter().find(|listener| listener.is_tcp() && listener.address == reduced.address)?;
-        (!has_check).then_some(Handshake {
-            listener,
-            name,
-            is_in_every_release: true,
-            response: None,
-        })
+        (!has_check)
+            .then(|| Handshake { is_in_every_release: true, ..Handshake::new(listener, name) })
     });
     unchecked.take(MAX_IN_EVERY_RELEASE).collect()
 }

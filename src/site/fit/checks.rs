@@ -10,7 +10,7 @@ use vipward_manifest::toml_string;
 use vipward_sys::clock;
 use vipward_sys::http::HttpTarget;
 
-use super::request::{Failure, Request, TIMEOUT};
+use super::request::{BAD_REQUEST, Request, TIMEOUT};
 use super::{Subject, may_speak_http};
 use crate::blocking::block_on;
 use crate::site::certificates;
@@ -173,10 +173,15 @@ impl Subject<'_> {
     }
 
     /// Checks that report the expiry of HTTPS certificates. They are not fatal, because sites come and go. The daemon
-    /// monitors the remaining certificates without a check.
+    /// monitors the remaining certificates without a check. The listeners that count connections share one check,
+    /// because each would need a connection now, and delay `vipward wait` after every restart.
     pub(crate) fn certificate_checks(&mut self) -> Vec<CheckTable> {
-        let mut checks = Vec::new();
+        let (mut checks, mut has_counted) = (Vec::new(), false);
         for listener in certificates::listeners(&self.listeners) {
+            if listener.frontend.counts_connections && std::mem::replace(&mut has_counted, true) {
+                continue;
+            }
+
             let has_room = checks.len() < MAX_CERTIFICATE_CHECKS;
             let Some(request) = has_room.then(|| self.named_request(&listener)).flatten() else {
                 continue;
@@ -214,6 +219,9 @@ impl Subject<'_> {
         let address = listener.loopback_address().filter(|_| may_speak_http(listener))?;
         let mut variants = Request::root(address, true).malformed().variants(listener);
         variants.rotate_left(1);
+        if listener.frontend.counts_connections {
+            variants.truncate(1);
+        }
         self.first_rejected(variants, address)
     }
 
@@ -236,19 +244,22 @@ impl Subject<'_> {
         self.in_time(requests).find(|it| it.send(address, Some(page)).is_ok())
     }
 
-    /// The first malformed request that gets a response. A custom error page may change the status.
+    /// The first malformed request that the load balancer rejects. A custom error page may change the status, which the
+    /// request then lists, because release 0.5.0 accepts no other. A server error shows that the page needs a backend.
     pub(super) fn first_rejected(
         &self,
         requests: Vec<Request>,
         address: SocketAddr,
     ) -> Option<Request> {
-        self.in_time(requests).find_map(|request| match request.send(address, None) {
-            Ok(()) => Some(request),
-            Err(Failure::Status(status @ 300..500)) => Some(Request {
-                status: [&request.status[..], &[status..=status]].concat(),
-                ..request
-            }),
-            Err(_) => None,
+        self.in_time(requests).find_map(|request| {
+            match request.send_within(TIMEOUT, address, None) {
+                Ok(BAD_REQUEST) => Some(request),
+                Ok(status @ 300..500) => Some(Request {
+                    status: [&request.status[..], &[status..=status]].concat(),
+                    ..request
+                }),
+                Ok(_) | Err(_) => None,
+            }
         })
     }
 

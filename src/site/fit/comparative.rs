@@ -36,8 +36,12 @@ impl Probe {
 }
 
 impl Subject<'_> {
-    /// Returns `None`, with a warning, unless the check passes and is harmless.
+    /// Returns `None`, with a warning, unless the check passes and is harmless. A disabled probe has its own warning.
     pub(crate) fn comparative_check(&mut self, group: &str, probe: &Probe) -> Option<CheckTable> {
+        if probe.is_disabled() {
+            return None;
+        }
+
         match self.tested_request(probe) {
             Ok(request) => Some(probe.check_with(group, &request)),
             Err(reason) => {

@@ -5,12 +5,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use vipward_config::VipProbe;
-use vipward_discovery::{Listener, Protocol};
+use vipward_discovery::{Listener, Protocol, Route};
 use vipward_sys::http::HttpTarget;
 
 use super::choice::PUBLIC_PORTS;
 use super::request::{Failure, Request};
-use super::route::has_cached_route;
+use super::route::route_of;
 use super::{Subject, may_speak_http};
 use crate::site::{client_address, port_ranges};
 
@@ -59,6 +59,11 @@ impl Probe {
         self.outcome == Outcome::Assumed
     }
 
+    /// Whether the probe is written only as a comment.
+    pub(crate) fn is_disabled(&self) -> bool {
+        matches!(self.outcome, Outcome::BackendsFail | Outcome::Grpc)
+    }
+
     /// Whether the load balancer limits the request rate of each client.
     fn is_rate_limited(&self) -> bool {
         self.listener.as_ref().is_some_and(|listener| listener.frontend.counts_requests)
@@ -80,9 +85,8 @@ impl Probe {
     /// The request, and what its response shows.
     pub(super) fn describe(&self) -> String {
         let scope = match self.outcome {
-            Outcome::Forwarded | Outcome::BackendsFail => {
-                "tests the VIP and the route to a backend".to_owned()
-            }
+            Outcome::Forwarded => "tests the VIP and the route to a backend".to_owned(),
+            Outcome::BackendsFail | Outcome::Grpc => "is written only as a comment".to_owned(),
             Outcome::Passes => "tests the VIP; whether it reaches a backend is unknown".to_owned(),
             Outcome::Inconclusive(status) | Outcome::PlainRedirect(status) => {
                 format!("tests the VIP, but status {status} may not come from a backend")
@@ -104,6 +108,11 @@ impl Probe {
             keys.push("probe.interval = \"5s\"".to_owned());
         }
         keys.push(format!("probe.timeout = \"{:?}\"", VipProbe::SLOW_PAGE_TIMEOUT));
+
+        if self.is_disabled() {
+            let reason = "Enable the probe only if the backends answer its request. Otherwise they may be taken out of service.";
+            return format!("# {reason}\n# {}", keys.join("\n# "));
+        }
         keys.join("\n")
     }
 }
@@ -121,8 +130,10 @@ enum Outcome {
     PlainRedirect(u16),
     /// A success on a route without a backend, such as a default site.
     LocalContent,
-    /// The request seems right, but the backends are failing.
+    /// The request has failed at a backend. If it is repeated, the load balancer may take healthy backends out of service.
     BackendsFail,
+    /// The request was not sent, because a single one can have that effect on gRPC servers.
+    Grpc,
     /// A redirect or a client error on a route without a backend. It still proves that the VIP works.
     LocalStatus(u16),
     /// Only a malformed request gets a response.
@@ -136,8 +147,8 @@ enum Outcome {
 impl Outcome {
     /// Judges the result of a request that accepts only 2xx. Returns `None` if the request is unusable.
     fn of(result: &Result<(), Failure>, request: &Request, listener: &Listener) -> Option<Self> {
-        let may_be_cached = listener.frontend.has_cache
-            || request.target(None).is_some_and(|target| has_cached_route(target, listener));
+        let may_be_cached =
+            listener.frontend.has_cache || route_of(request, listener) == Some(Route::Cached);
 
         Some(match (result, request.is_forwarded(listener)) {
             (Ok(()), _) if may_be_cached => Self::Passes,
@@ -271,11 +282,20 @@ impl Subject<'_> {
             | Outcome::LocalContent
             | Outcome::LocalStatus(_)
             | Outcome::Assumed => {}
-            Outcome::BackendsFail => self.warn(&format!(
-                "the probe of {request} is failing, apparently because of the backends, and will raise an alarm until they respond"
+            Outcome::BackendsFail => {
+                return self.warn(&disabled_warning(&format!("{request} has failed at a backend")));
+            }
+            Outcome::Grpc => {
+                return self.warn(&disabled_warning(&format!(
+                    "{request} leads to a gRPC server, which may reset it"
+                )));
+            }
+            Outcome::Malformed => self.warn(&format!(
+                "no ordinary request succeeded. The probe sends a malformed one, {fix}"
             )),
-            Outcome::Malformed => self.warn(&format!("no ordinary request succeeded. The probe sends a malformed one, {fix}")),
-            Outcome::Untested => self.warn(&format!("the probe cannot be tested without the VIP. It sends a malformed request, {fix}")),
+            Outcome::Untested => self.warn(&format!(
+                "the probe cannot be tested without the VIP. It sends a malformed request, {fix}"
+            )),
         }
 
         if probe.is_rate_limited() {
@@ -284,8 +304,21 @@ impl Subject<'_> {
     }
 }
 
+fn disabled_warning(reason: &str) -> String {
+    format!(
+        "the probe is written only as a comment, because {reason}, and repeated failures can take healthy backends out of \
+         service. Until you enable it, no alarm reports an unreachable VIP, and a master that returns only errors keeps \
+         the VIP. Once you have a URL that works, uncomment the probe with that URL in vipward.toml on every node, and run \
+         `sudo vipward reload` (docs/probe.md#backends-that-do-not-answer-a-get)"
+    )
+}
+
 /// Sends `request` with the timeout that the daemon would use. Returns `None` if the request is unusable.
 fn test_request(mut request: Request, listener: &Listener, address: SocketAddr) -> Option<Probe> {
+    if route_of(&request, listener) == Some(Route::Grpc) {
+        return Some(Probe::of(listener, request, Outcome::Grpc));
+    }
+
     let strict = Request { status: vec![200..=299], ..request.clone() };
     let send = |timeout| (timeout, strict.send_within(timeout, address, None).map(drop));
     let (timeout, result) = match send(VipProbe::DEFAULT_TIMEOUT) {

@@ -7,14 +7,14 @@ use std::time::Duration;
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use vipward_discovery::{Listener, Protocol};
 use vipward_manifest::toml_string;
-use vipward_sys::http::{HttpClient, HttpError, HttpOptions, HttpTarget, ProxyProtocol, Trust};
+use vipward_sys::http::{
+    HttpClient, HttpOptions, HttpTarget, INVALID_LENGTH, ProxyProtocol, Trust,
+};
 
 use crate::blocking::block_on;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
-/// The value of `Content-Length` that makes a request malformed.
-const INVALID_LENGTH: &str = "vipward-check";
-const BAD_REQUEST: u16 = 400;
+pub(super) const BAD_REQUEST: u16 = 400;
 /// How many of a listener's server names are tried.
 const MAX_NAMES: usize = 12;
 
@@ -131,8 +131,9 @@ impl Request {
         let sent = block_on(async { tokio::time::timeout(limit, client.get_status(&[])).await });
         match sent.map_err(|error| Failure::Other(error.to_string()))? {
             Ok(Ok(status)) => Ok(status),
-            Ok(Err(HttpError::Status(status))) => Err(Failure::Status(status)),
-            Ok(Err(error)) => Err(Failure::Other(error.to_string())),
+            Ok(Err(error)) => Err(error
+                .status()
+                .map_or_else(|| Failure::Other(error.to_string()), Failure::Status)),
             Err(_) => Err(Failure::Timeout(limit)),
         }
     }

@@ -61,6 +61,7 @@ pub(super) async fn interception(
             return match (redirects, current.is_cached().await) {
                 (0, is_cached) => is_cached.then_some(Interception::Cache),
                 _ if current.route() == Some(Route::Local) => None,
+                _ if current.route() == Some(Route::Grpc) => Some(Interception::Redirect(None)),
                 (_, is_cached) => {
                     Some(Interception::Redirect((!is_cached).then_some(current.target)))
                 }
@@ -74,9 +75,9 @@ pub(super) async fn interception(
     has_backends.then_some(Interception::Redirect(None))
 }
 
-/// Whether the configuration of nginx caches the response to `target`.
-pub(super) fn has_cached_route(target: HttpTarget, listener: &Listener) -> bool {
-    LocalRequest { target, listener }.route() == Some(Route::Cached)
+/// What answers `request` according to the configuration; `None` if that is unknown.
+pub(super) fn route_of(request: &Request, listener: &Listener) -> Option<Route> {
+    LocalRequest { target: request.target(None)?, listener }.route()
 }
 
 /// A request to one of the load balancer's listeners.
@@ -102,6 +103,9 @@ impl LocalRequest<'_> {
     }
 
     async fn send(&self) -> Option<hyper::Response<()>> {
+        if self.route() == Some(Route::Grpc) {
+            return None;
+        }
         timeout(RESPONSE_TIMEOUT, HttpClient::new(self.target.clone()).get_head()).await.ok()?.ok()
     }
 

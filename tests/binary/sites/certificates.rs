@@ -5,7 +5,7 @@ use super::{LAN, Node, on_node};
 const UNOBSERVED: &str = "no handshake has identified the certificate in";
 
 /// Writes a certificate whose `year` of expiry identifies it in a warning.
-fn issue(node: &Node, file: &str, name: &str, year: i32) {
+pub(super) fn issue(node: &Node, file: &str, name: &str, year: i32) {
     let mut parameters = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
     parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
 

@@ -35,7 +35,10 @@ fn assert_accepted(node: &Node, file: &str) {
 fn the_comparative_check_is_written_only_if_it_passes_and_trips_no_limit() {
     on_node(|node| {
         for (site, reason) in [
-            ("listen 80; return 502;", "fails on 10.0.1.10:80 (status 502)"),
+            (
+                "listen 80; if ($remote_addr = 127.0.0.1) { return 502; } return 200;",
+                "fails on 127.0.0.1:80 (status 502)",
+            ),
             ("listen 80; return 429;", "exceeds a rate limit"),
             ("listen 80; limit_req zone=all;", "rate limits"),
             ("listen 80; if ($remote_addr = 127.0.0.1) { return 403; } return 200;", "status 403"),

@@ -19,7 +19,7 @@ const MAX_REPORTED: usize = 64;
 /// The certificates of this node's load balancer.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Certificates {
-    /// The expired ones among those that every release examines; `None` until they have been examined.
+    /// The expired ones among those that every release examines; `None` while they are unknown.
     pub(crate) expired: Option<Arc<[Arc<str>]>>,
     handshakes: Handshakes,
     /// The worst of `handshakes`.
@@ -27,8 +27,9 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    pub(crate) fn set_expired(&mut self, names: &[Arc<str>]) {
-        self.expired = Some(names.iter().take(MAX_REPORTED).map(|name| brief(name)).collect());
+    pub(crate) fn set_expired(&mut self, names: Option<&[Arc<str>]>) {
+        self.expired =
+            names.map(|names| names.iter().take(MAX_REPORTED).map(|name| brief(name)).collect());
     }
 
     pub(crate) fn set_handshakes(&mut self, results: &Handshakes) {

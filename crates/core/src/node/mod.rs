@@ -152,7 +152,10 @@ impl Node {
                 let passed = matches!(outcome, RunOutcome::Passed | RunOutcome::Inconclusive);
                 self.on_check(now, check, passed, out);
             }
-            Input::ExpiredCertificates(names) => self.shared.certificates.set_expired(&names),
+            Input::ExpiredCertificates(names) => {
+                self.shared.certificates.set_expired(names.as_deref())
+            }
+            Input::ClientLimits(limits) => self.shared.client_limits = limits,
             Input::Handshakes(results) => self.shared.certificates.set_handshakes(&results),
             Input::CheckSuspicion { check, suspicion } => {
                 if let Some(check) = self.shared.checks.get_mut(check.index()) {

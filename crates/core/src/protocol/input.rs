@@ -9,6 +9,7 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterBinding, ArbiterOutcome};
 use crate::protocol::assignment::Assignment;
 use crate::protocol::certificate::Handshakes;
+use crate::protocol::client_limits::ClientLimits;
 use crate::protocol::command::Switchover;
 use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
@@ -126,8 +127,10 @@ pub enum Input {
         /// The duration of this run.
         took: Duration,
     },
-    /// The load balancer's expired certificates, under names that are the same on every node.
-    ExpiredCertificates(Vec<Arc<str>>),
+    /// The load balancer's expired certificates, under names that are the same on every node; `None` if they are unknown.
+    ExpiredCertificates(Option<Vec<Arc<str>>>),
+    /// The load balancer's limits for each client.
+    ClientLimits(ClientLimits),
     /// The results of the latest handshakes with the load balancer.
     Handshakes(Handshakes),
     /// A check suspects that the load balancer hangs, or no longer does. A suspicion affects no election, and must be

@@ -10,6 +10,7 @@ use crate::protocol::arbiter::ArbiterReport;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
 use crate::protocol::certificate::Handshakes;
 use crate::protocol::check_failure::CheckFailure;
+use crate::protocol::client_limits::ClientLimits;
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::comparison::ComparisonReport;
 use crate::protocol::history::{ChangedSide, Revision};
@@ -98,6 +99,8 @@ pub struct Heartbeat {
     pub expired_certificates: Option<Arc<[Arc<str>]>>,
     /// The sender's bad results, and those that are better than a peer's.
     pub handshakes: Handshakes,
+    /// The limits of the sender's load balancer.
+    pub client_limits: ClientLimits,
     /// The digest of the vipward settings that all nodes share, including witnesses.
     pub shared: Digest,
     /// The newest reference configuration that the sender knows.

@@ -8,6 +8,7 @@ pub(crate) mod assignment;
 pub(crate) mod certificate;
 pub(crate) mod check_failure;
 pub(crate) mod clearance;
+pub(crate) mod client_limits;
 pub(crate) mod command;
 pub(crate) mod comparison;
 pub(crate) mod config;

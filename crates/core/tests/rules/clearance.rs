@@ -60,8 +60,8 @@ fn provoke(risk: Risk) -> Net {
             fail_preflight(&mut net, B);
         }
         Risk::BadCertificate { .. } => {
-            net.input(A, Input::ExpiredCertificates(vec!["shop:443".into()]));
-            net.input(B, Input::ExpiredCertificates(Vec::new()));
+            net.input(A, Input::ExpiredCertificates(Some(vec!["shop:443".into()])));
+            net.input(B, Input::ExpiredCertificates(Some(Vec::new())));
         }
         Risk::TooFewServers => {
             let problems = vec!["one server is up".into()];

@@ -342,11 +342,21 @@ fn with_expired(on_master: &[&str], on_standby: &[&str]) -> Site {
     for (node, names) in [(A, on_master), (B, on_standby)] {
         site.net.input(
             node,
-            Input::ExpiredCertificates(names.iter().map(|name| (*name).into()).collect()),
+            Input::ExpiredCertificates(Some(names.iter().map(|name| (*name).into()).collect())),
         );
     }
     site.steady(1, [Passed, Passed]);
     site
+}
+
+#[test]
+fn withdrawn_certificates_are_unknown_instead_of_valid() {
+    let mut site = with_expired(&["shop"], &[]);
+    assert_eq!(verdict(&site.net, W).finding.level(), Level::AtRisk);
+
+    site.net.input(B, Input::ExpiredCertificates(None));
+    site.steady(1, [Passed, Passed]);
+    assert_eq!(verdict(&site.net, W).finding.level(), Level::Ok);
 }
 
 /// Both nodes also have more valid names than a heartbeat could list.

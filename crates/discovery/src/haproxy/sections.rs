@@ -23,6 +23,8 @@ const OTHER_SECTIONS: [&str; 13] = [
     "crt-store",
 ];
 const MAX_NAMES: usize = 16;
+/// Parts of the names of the samples that read a client's counters, such as `src_conn_rate`.
+const COUNTERS: [&str; 4] = ["_rate", "_cnt", "_cur", "_gpc"];
 
 /// The sections so far. The last one is the current one.
 #[derive(Default)]
@@ -48,6 +50,9 @@ struct Section {
     expects_proxy_protocol: bool,
     tracks_connections: bool,
     tracks_requests: bool,
+    /// Whether a rule reads a client's counters, which a different section may track.
+    reads_counters: bool,
+    drops_silently: bool,
     has_status_page: bool,
     has_default_backend: bool,
     has_backend_rules: bool,
@@ -104,10 +109,21 @@ impl Sections {
                     frontend.connection_limit.or(section.maxconn).filter(is_own_limit);
                 frontend.counts_connections = self.has_counters && section.tracks_connections;
                 frontend.counts_requests = self.has_counters && section.tracks_requests;
+
+                let rules = || self.with_backends(section);
+                frontend.limits_clients =
+                    rules().any(|section| section.tracks_requests || section.reads_counters);
+                frontend.drops_silently = rules().any(|section| section.drops_silently);
                 listeners.push(bind);
             }
         }
         listeners
+    }
+
+    /// The sections whose rules may apply to the clients of `frontend`.
+    fn with_backends<'a>(&'a self, frontend: &'a Section) -> impl Iterator<Item = &'a Section> {
+        let backends = self.all.iter().filter(|section| section.kind == "backend");
+        backends.filter(|_| frontend.has_backend()).chain([frontend])
     }
 
     fn start(&mut self, kind: &str, arguments: &[&str]) {
@@ -150,6 +166,8 @@ impl Section {
             ["http-request", action, ..] if action.starts_with("track-sc") => {
                 self.tracks_requests = true
             }
+            ["tcp-request", _, "silent-drop", ..]
+            | ["http-request", "silent-drop" | "tarpit", ..] => self.drops_silently = true,
             ["stats" | "monitor-uri", ..]
             | ["http-request", "use-service", "prometheus-exporter", ..] => {
                 self.has_status_page = true
@@ -163,6 +181,10 @@ impl Section {
             }
             _ => {}
         }
+
+        self.reads_counters |= words.iter().any(|word| {
+            word.starts_with("src_") && COUNTERS.iter().any(|counter| word.contains(counter))
+        });
 
         // The patterns of a condition on the host name. For a prefix, any name that starts with it will do.
         let is_prefix = words.iter().any(|it| it.contains("hdr_beg(") || *it == "beg");

@@ -17,6 +17,8 @@ pub enum Route {
     Backend,
     /// The load balancer's cache, or a backend if the cache lacks the page.
     Cached,
+    /// A gRPC server. It may reset any other request, which nginx counts as a failure of that server.
+    Grpc,
 }
 
 /// The locations of one server. Cheap to clone.
@@ -139,6 +141,9 @@ impl Routes {
         let returns = blocks.first().into_iter().chain(blocks.last()).any(|block| block.returns);
         let module = blocks.first().and_then(|location| location.module.as_ref());
         let Some(module) = module.filter(|_| !returns) else { return Route::Local };
+        if module == "grpc" {
+            return Route::Grpc;
+        }
 
         blocks.push(&self.inherited);
         let has_cache = blocks.iter().find_map(|block| block.caches.get(module)) == Some(&true);

@@ -23,7 +23,7 @@ use super::CheckError;
 const MAX_INACTIVITY: Duration = Duration::from_secs(5);
 /// An idle thread wakes at least once a minute. A blocked one keeps its connections, so HAProxy could stay full forever.
 const MAX_THREAD_INACTIVITY: Duration = Duration::from_secs(65);
-const OBSERVATION_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const OBSERVATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reviews the results of one check.
 #[derive(Default)]

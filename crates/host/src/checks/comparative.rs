@@ -15,6 +15,7 @@ use vipward_sys::clock;
 use vipward_sys::http::{HttpClient, HttpError};
 
 use super::balancer::loopback_target;
+use super::limits::LimitReview;
 use super::reporter::{Reporter, Stopped};
 use super::{CheckError, FailureReasons};
 use crate::pacing::Pacing;
@@ -61,6 +62,7 @@ impl SiteCheck {
         mut run_now: watch::Receiver<()>,
     ) -> Result<(), Stopped> {
         let (check, reasons) = (reporter.check.clone(), reporter.reasons.clone());
+        let limits = LimitReview::default();
         let run = || async {
             let began = clock::now();
             let result = self.attempt().await;
@@ -71,6 +73,8 @@ impl SiteCheck {
             } else {
                 result
             };
+
+            let result = limits.apply(&check, &reasons, result).await;
             (began, classify(&check, &result, took, &reasons), result)
         };
 
@@ -119,16 +123,17 @@ fn outcome(
 ) -> RunOutcome {
     match result {
         Ok(()) => RunOutcome::Passed,
-        Err(CheckError::Slow(_)) => RunOutcome::Inconclusive,
-        Err(error) if is_restarting || error.is_local() => RunOutcome::Inconclusive,
+        Err(error) if error.is_tolerated() || is_restarting || error.is_local() => {
+            RunOutcome::Inconclusive
+        }
         // HAProxy also sends this status when it cannot reach a server, where nginx sends 502.
         Err(CheckError::Http(HttpError::Status(SERVICE_UNAVAILABLE)))
             if proxy == Some(Proxy::Haproxy) =>
         {
             RunOutcome::Unavailable
         }
-        Err(CheckError::Http(HttpError::Status(status)))
-            if DELIBERATE_STATUSES.contains(status) =>
+        Err(CheckError::Http(error))
+            if error.status().is_some_and(|status| DELIBERATE_STATUSES.contains(&status)) =>
         {
             RunOutcome::Inconclusive
         }
@@ -150,6 +155,7 @@ mod tests {
             (HttpError::Status(502), Failed, Failed),
             (HttpError::Status(504), Failed, Failed),
             (HttpError::Status(503), Inconclusive, Unavailable),
+            (HttpError::NginxUnavailable, Inconclusive, Inconclusive),
             (HttpError::Status(429), Inconclusive, Inconclusive),
             (HttpError::Io(Errno::CONNREFUSED.into()), Failed, Failed),
             (HttpError::Io(Errno::MFILE.into()), Inconclusive, Inconclusive),

@@ -8,15 +8,19 @@ mod command;
 mod comparative;
 mod exit;
 mod expiry;
+mod handshake_turns;
 mod interface;
+mod limits;
 mod process;
 mod reasons;
+mod rediscovery;
 mod reporter;
 mod server;
 mod targets;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use accept_queue::QueueCheck;
@@ -25,9 +29,14 @@ pub use balancer::health_listener;
 use command::CommandCheck;
 use comparative::{SiteCheck, slow_page_limit};
 pub use expiry::{expiry_time, expiry_warning};
+use handshake_turns::is_certificate_check;
+pub use handshake_turns::{HandshakeTurns, TURN_INTERVAL, TurnTaker, takes_turns};
+use limits::LimitReview;
+pub use limits::{client_limits, explains};
 use process::ProcessCheck;
 use reasons::CurrentExcuse;
 pub use reasons::{Excuse, FailureReasons, LastRun};
+pub use rediscovery::Rediscovery;
 use reporter::{Reporter, Stopped};
 use rustix::io::Errno;
 pub(crate) use server::ServerProbe;
@@ -38,6 +47,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::{CheckEffect, CheckId, Input, NodeId, Random};
+use vipward_discovery::Balancer;
 use vipward_sys::clock;
 use vipward_sys::http::{HttpClient, HttpError};
 use vipward_sys::netlink::is_errno;
@@ -49,6 +59,10 @@ use crate::seamless::BridgeStatus;
 /// This host is out of descriptors, memory or ports.
 const LOCAL_ERRORS: [Errno; 6] =
     [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::ADDRNOTAVAIL, Errno::AGAIN];
+/// How long the first run of a certificate check waits until it is known whether its listener counts connections.
+const FIRST_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How soon a certificate check runs again if it has not reached its certificate. Its interval can be minutes.
+const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Why a check did not pass.
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +71,8 @@ enum CheckError {
     Timeout(Duration),
     #[error("served, but not within {0:?}")]
     Slow(Duration),
+    #[error("rejected by the load balancer's limit for each client")]
+    Limited,
     #[error("the health listener on {0} is not responding")]
     Unresponsive(std::net::SocketAddr),
     #[error("the process is running, but has closed its listeners")]
@@ -88,6 +104,11 @@ enum CheckError {
 }
 
 impl CheckError {
+    /// Whether the service has not served the request as expected, but is evidently working.
+    fn is_tolerated(&self) -> bool {
+        matches!(self, Self::Slow(_) | Self::Limited)
+    }
+
     /// Whether the check's program cannot be started.
     fn is_unrunnable(&self) -> bool {
         matches!(self, Self::NotRun { .. })
@@ -107,6 +128,8 @@ impl CheckError {
 pub enum CheckOutcome {
     /// The check passed.
     Passed,
+    /// The load balancer is running, but its limit for each client has rejected the check.
+    Limited,
     /// The check failed for this reason.
     Failed(String),
     /// The check's program cannot be started for this reason, so the check can never pass.
@@ -114,20 +137,26 @@ pub enum CheckOutcome {
 }
 
 /// Runs all of this node's checks once, concurrently. Returns their names and outcomes in configuration order.
-pub async fn run_once(config: &Config, me: NodeId) -> Vec<(String, CheckOutcome)> {
+pub async fn run_once(
+    config: &Config,
+    me: NodeId,
+    balancer: Option<&Arc<Balancer>>,
+) -> Vec<(String, CheckOutcome)> {
     let mut tries = JoinSet::new();
     for (index, check) in config.checks_of(me).cloned().enumerate() {
         let site = SiteCheck::new(&check, slow_page_limit(config));
+        let balancer = balancer.cloned();
         tries.spawn(async move {
             let result = match site {
                 Some(site) => site.attempt().await,
-                None => timeout(check.timeout, Runner::new(check.kind).attempt())
+                None => timeout(check.timeout, Runner::new(check.kind.clone()).attempt())
                     .await
                     .unwrap_or(Err(CheckError::Timeout(check.timeout))),
             };
 
-            let tried = match result {
+            let tried = match limits::review(&check, balancer, result).await {
                 Ok(()) => CheckOutcome::Passed,
+                Err(CheckError::Limited) => CheckOutcome::Limited,
                 Err(failure) if failure.is_unrunnable() => {
                     CheckOutcome::NotRunnable(failure.to_string())
                 }
@@ -244,7 +273,10 @@ async fn repeat(
         process.set_container(reasons.container());
     }
 
-    let mut review = Review::default();
+    let (mut review, limits) = (Review::default(), LimitReview::default());
+    let reads_certificate = is_certificate_check(&check);
+    // The number of further failures after which the core has a result.
+    let mut runs_to_result = check.fall;
     let is_fatal = check.effect == CheckEffect::Fatal;
     let _suspicion = if let Runner::AcceptQueue(queues) = &runner {
         Some(queues.report_suspicion(id, reporter.inputs.clone()))
@@ -269,10 +301,15 @@ async fn repeat(
             () = runner.exit_event(), if grace.is_some() => scheduled = false,
         }
 
+        if reads_certificate {
+            await_turn(&check, &reasons, runs_to_result > 0).await;
+        }
+
         let began = clock::now();
         let period = grace.map(|grace| grace.period(bridge.borrow().is_usable()));
         let verdict =
             runner.attempt_with_grace(check.timeout, period.unwrap_or_default(), &reasons).await;
+        let verdict = limits.apply(&check, &reasons, verdict).await;
         let verdict = review.apply(&check, reasons.balancer().filter(|_| scheduled), verdict).await;
         let took = clock::now().since(began);
         let excuse = runner.excuse(
@@ -281,12 +318,18 @@ async fn repeat(
         );
         let verdict = if excuse.is_some() { Ok(()) } else { verdict };
 
-        let passed = verdict.is_ok();
+        let passed = verdict.as_ref().err().is_none_or(CheckError::is_tolerated);
         let exited = grace.is_some() && exit::is_exit(&verdict);
         gone = exited || gone && !passed;
         // Other results of extra runs must not speed up `rise` or `fall`.
         if !scheduled && !exited {
             continue;
+        }
+
+        runs_to_result = if passed { 0 } else { runs_to_result.saturating_sub(1) };
+        if reads_certificate && (runs_to_result > 0 || matches!(verdict, Err(CheckError::Limited)))
+        {
+            ticks.reset_after(check.interval.min(CERTIFICATE_RETRY_DELAY));
         }
 
         let excuse = current_excuse.after_run(passed, excuse, check.fall);
@@ -306,6 +349,18 @@ async fn repeat(
         for _ in 0..if exited { check.fall } else { 1 } {
             reporter.send(result.clone()).await?;
         }
+    }
+}
+
+/// Delays a run of a certificate check until its turn, if its listener counts connections.
+async fn await_turn(check: &Check, reasons: &FailureReasons, lacks_result: bool) {
+    if lacks_result && reasons.balancer().is_none() {
+        reasons.rediscovery().request(FIRST_DISCOVERY_TIMEOUT).await;
+    }
+
+    if reasons.balancer().is_some_and(|balancer| takes_turns(check, &balancer)) {
+        let taker = if lacks_result { TurnTaker::FirstRun } else { TurnTaker::LaterRun };
+        reasons.turns().take(taker).await;
     }
 }
 

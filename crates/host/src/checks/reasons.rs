@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use vipward_core::{CheckEffect, CheckId, Timestamp};
 use vipward_discovery::{Balancer, Protocol};
-use vipward_manifest::Locator;
+use vipward_manifest::{Load, Locator};
 use vipward_sys::http::CertificateValidity;
 
-use super::CheckError;
+use super::{CheckError, HandshakeTurns, Rediscovery};
 
 /// Reasons are truncated to this length, because they may quote errors from other programs.
 const MAX_REASON_CHARS: usize = 500;
@@ -21,10 +21,20 @@ pub struct FailureReasons {
     reasons: Arc<Mutex<BTreeMap<u8, FailureReason>>>,
     certificates: Arc<Mutex<BTreeMap<u8, CertificateValidity>>>,
     runs: Arc<Mutex<BTreeMap<u8, LastRun>>>,
-    balancer: Arc<Mutex<Option<Arc<Balancer>>>>,
+    balancer: Arc<Mutex<Option<Description>>>,
+    rediscovery: Rediscovery,
+    turns: Arc<HandshakeTurns>,
     container: Arc<Mutex<Option<Locator>>>,
     /// Each check that is in its grace period holds a weak reference.
     restarts: Arc<()>,
+}
+
+/// The load balancer as it was last discovered.
+#[derive(Debug)]
+struct Description {
+    balancer: Arc<Balancer>,
+    /// The start or reload whose configuration was in effect.
+    load: Option<Load>,
 }
 
 /// The result of a check's last finished run.
@@ -38,6 +48,8 @@ pub struct LastRun {
     pub excuse: Option<Excuse>,
     /// When the run began, if it passed.
     pub passed_at: Option<Timestamp>,
+    /// When the last run began that the load balancer's limit for each client has rejected.
+    pub limited_at: Option<Timestamp>,
 }
 
 /// A reason to count a run as passed without evidence that the service works.
@@ -139,7 +151,19 @@ impl FailureReasons {
     /// The load balancer as it was last discovered. It may have exited since.
     #[must_use]
     pub fn balancer(&self) -> Option<Arc<Balancer>> {
-        lock(&self.balancer).clone()
+        lock(&self.balancer).as_ref().map(|description| Arc::clone(&description.balancer))
+    }
+
+    /// The requests for a current [`Self::balancer`].
+    #[must_use]
+    pub fn rediscovery(&self) -> &Rediscovery {
+        &self.rediscovery
+    }
+
+    /// The turns that the certificate checks share with the certificate survey.
+    #[must_use]
+    pub fn turns(&self) -> &HandshakeTurns {
+        &self.turns
     }
 
     /// Whether a local service has the port of `check`, or is known to be an HTTP listener.
@@ -155,9 +179,16 @@ impl FailureReasons {
         is_http || self.last_run(check).is_some_and(|run| run.port == Some(service.port()))
     }
 
-    /// Describes the load balancer to the checks, which must not wait for its files themselves.
-    pub fn set_balancer(&self, balancer: Balancer) {
-        *lock(&self.balancer) = Some(Arc::new(balancer));
+    /// Describes the load balancer to the checks, which must not wait for its files themselves. `load` is its latest
+    /// start or reload.
+    pub fn set_balancer(&self, mut balancer: Balancer, load: Option<Load>) {
+        let mut description = lock(&self.balancer);
+        if let Some(earlier) = description.as_ref()
+            && (earlier.balancer.pid, earlier.load) == (balancer.pid, load)
+        {
+            balancer.keep_limits_of(&earlier.balancer);
+        }
+        *description = Some(Description { balancer: Arc::new(balancer), load });
     }
 
     /// How to find the load balancer, if it is in a container.

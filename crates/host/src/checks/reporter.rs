@@ -16,6 +16,8 @@ pub(super) struct Reporter {
     pub(super) reasons: FailureReasons,
     /// Whether the last run passed; `None` before the first result.
     pub(super) has_passed: Option<bool>,
+    /// When a limit of the load balancer last rejected a run.
+    limited_at: Option<Timestamp>,
     /// The failure reason that the core has.
     reported_reason: Option<String>,
 }
@@ -27,7 +29,15 @@ impl Reporter {
         inputs: mpsc::Sender<Input>,
         reasons: FailureReasons,
     ) -> Self {
-        let reporter = Self { id, check, inputs, reasons, has_passed: None, reported_reason: None };
+        let reporter = Self {
+            id,
+            check,
+            inputs,
+            reasons,
+            has_passed: None,
+            limited_at: None,
+            reported_reason: None,
+        };
         reporter.set_last_run(None, None);
         reporter
     }
@@ -39,9 +49,15 @@ impl Reporter {
         result: &Result<(), CheckError>,
         excuse: Option<Excuse>,
     ) -> Result<(), Stopped> {
-        let failure = result.as_ref().err().filter(|error| !matches!(error, CheckError::Slow(_)));
+        let failure = result.as_ref().err().filter(|error| !error.is_tolerated());
         let has_passed = failure.is_none();
         self.reasons.set(self.id, result.as_ref().err());
+        if matches!(result, Err(CheckError::Limited)) && self.limited_at.replace(began).is_none() {
+            tracing::warn!(
+                check = self.check.name,
+                "the load balancer's limit for each client rejects the check"
+            );
+        }
         self.set_last_run(excuse, has_passed.then_some(began));
 
         if self.has_passed.replace(has_passed) != Some(has_passed) {
@@ -70,7 +86,7 @@ impl Reporter {
     }
 
     fn set_last_run(&self, excuse: Option<Excuse>, passed_at: Option<Timestamp>) {
-        let (effect, port) = (self.check.effect, self.check.port());
-        self.reasons.set_last_run(self.id, LastRun { effect, port, excuse, passed_at });
+        let (effect, port, limited_at) = (self.check.effect, self.check.port(), self.limited_at);
+        self.reasons.set_last_run(self.id, LastRun { effect, port, excuse, passed_at, limited_at });
     }
 }

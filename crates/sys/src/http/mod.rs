@@ -10,6 +10,7 @@ mod target;
 mod tests;
 mod tls;
 
+use std::error::Error as _;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
@@ -19,11 +20,12 @@ use bytes::Bytes;
 pub use connect::{API_HEAD_START, connect_any};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
+use hyper::ext::ReasonPhrase;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 pub use pool::{Gate, Pool};
-pub use target::{HttpOptions, HttpTarget, HttpTargetError, ProxyProtocol, Trust};
+pub use target::{HttpOptions, HttpTarget, HttpTargetError, INVALID_LENGTH, ProxyProtocol, Trust};
 pub use tls::{
     Certificate, CertificateValidity, Presented, certificate_problem, presented_certificate,
 };
@@ -40,6 +42,9 @@ pub enum HttpError {
     /// The server responded with an unexpected status.
     #[error("status {0}")]
     Status(u16),
+    /// Status 503 that nginx has generated, which is the default of its rate limits.
+    #[error("status 503")]
+    NginxUnavailable,
     /// The response body lacks the expected text.
     #[error("the response body does not contain the expected text")]
     Body,
@@ -63,6 +68,68 @@ pub enum HttpError {
     Io(#[from] io::Error),
 }
 
+/// How a server has turned a client away after it had accepted the connection, as a limit for each client does.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Rejection {
+    /// With status 429, or with nginx's own status 503.
+    Throttled,
+    /// With status 403, or by closing the connection.
+    Denied,
+}
+
+impl HttpError {
+    /// The status of the response, if that was the problem.
+    #[must_use]
+    pub fn status(&self) -> Option<u16> {
+        if let Self::Status(status) = self {
+            return Some(*status);
+        }
+        matches!(self, Self::NginxUnavailable).then_some(StatusCode::SERVICE_UNAVAILABLE.as_u16())
+    }
+
+    /// Returns `None` for an error that no limit causes.
+    #[must_use]
+    pub fn rejection(&self) -> Option<Rejection> {
+        let is_denied = match self {
+            Self::Status(429) | Self::NginxUnavailable => return Some(Rejection::Throttled),
+            Self::Status(status) => *status == 403,
+            Self::Io(error) => is_closed_by_peer(error),
+            Self::Protocol(error) => {
+                let cause = error.source().and_then(|cause| cause.downcast_ref());
+                error.is_incomplete_message()
+                    || error.is_canceled()
+                    || cause.is_some_and(is_closed_by_peer)
+            }
+            Self::Body
+            | Self::Certificate(_)
+            | Self::Tls(_)
+            | Self::Trust(_)
+            | Self::Resolve(_) => false,
+        };
+        is_denied.then_some(Rejection::Denied)
+    }
+
+    fn of_status<B>(response: &Response<B>) -> Self {
+        let phrase = response.extensions().get::<ReasonPhrase>();
+        let is_from_nginx = phrase.is_some_and(|phrase| phrase.as_bytes() == NGINX_UNAVAILABLE);
+
+        if is_from_nginx && response.status() == StatusCode::SERVICE_UNAVAILABLE {
+            Self::NginxUnavailable
+        } else {
+            Self::Status(response.status().as_u16())
+        }
+    }
+}
+
+/// Whether the peer has closed or reset an established connection.
+#[must_use]
+pub fn is_closed_by_peer(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
+    [ConnectionReset, BrokenPipe, NotConnected, UnexpectedEof].contains(&error.kind())
+}
+
+/// The reason phrase of nginx's own status 503. For a backend's response, nginx forwards the backend's phrase.
+const NGINX_UNAVAILABLE: &[u8] = b"Service Temporarily Unavailable";
 /// The maximum size of a response's status line and headers.
 const MAX_HEAD_BYTES: usize = 64 << 10;
 /// How much of a response body is searched for the expected text.
@@ -157,15 +224,13 @@ impl HttpClient {
     ///
     /// [`HttpError`] if the request fails, or the response is not the expected one.
     pub async fn get_status(&self, rejected: &[u16]) -> Result<u16, HttpError> {
-        let HttpOptions { status: accepted, body: expected, .. } = &*self.target.options;
         self.exchange(None, |response| async move {
             let status = response.status().as_u16();
-            let by_default = accepted.is_empty() && (200..400).contains(&status);
-            if rejected.contains(&status) || !by_default && !accepted.contains(&status) {
-                return Err(HttpError::Status(status));
+            if rejected.contains(&status) || !self.target.accepts(status) {
+                return Err(HttpError::of_status(&response));
             }
 
-            if let Some(text) = expected {
+            if let Some(text) = &self.target.options.body {
                 search(response.into_body(), text.as_bytes()).await?;
             }
             Ok(status)

@@ -6,8 +6,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use hyper::Uri;
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::http::uri::Authority;
+
+/// The value of `Content-Length` with which a request is malformed on purpose.
+pub const INVALID_LENGTH: &str = "vipward-check";
 
 /// A GET request: an `http://` or `https://` URL, with options.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -85,6 +88,18 @@ impl HttpTarget {
             HttpOptions { host: Some(self.host_header().clone()), ..(*self.options).clone() };
         let authority = address.to_string().parse().ok()?;
         Some(Self { authority, ..self.clone() }.with_options(options))
+    }
+
+    /// Whether a response with `status` passes. The malformed request only tests that the server's process is running,
+    /// which any response proves.
+    pub(super) fn accepts(&self, status: u16) -> bool {
+        let HttpOptions { headers, status: accepted, body, .. } = &*self.options;
+        let is_malformed =
+            headers.iter().any(|(name, value)| name == CONTENT_LENGTH && value == INVALID_LENGTH);
+
+        is_malformed && body.is_none()
+            || accepted.contains(&status)
+            || accepted.is_empty() && (200..400).contains(&status)
     }
 
     /// Whether the URL is an `https://` URL.

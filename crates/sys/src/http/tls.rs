@@ -99,6 +99,8 @@ pub enum Presented {
     Certificate(Certificate),
     /// The server has reported that it has no certificate for the name.
     UnknownName,
+    /// The server has responded without a certificate that can be read, for example with one of X.509 version 1.
+    Unreadable,
 }
 
 type LatestCertificate = Arc<Mutex<Option<Certificate>>>;
@@ -179,7 +181,8 @@ fn client_settings(
 }
 
 /// The certificate that `target` presents. The handshake is then aborted, so the server needs no client
-/// certificate, may use any protocol, and contacts no backend. The caller applies the timeout.
+/// certificate, may use any protocol, and contacts no backend. Returns `None` without a response. The
+/// caller applies the timeout.
 pub async fn presented_certificate(target: &HttpTarget) -> Option<Presented> {
     let latest = LatestCertificate::default();
     let trusts_nothing = client_settings(Some(RootCertStore::empty()), Arc::clone(&latest)).ok()?;
@@ -188,11 +191,13 @@ pub async fn presented_certificate(target: &HttpTarget) -> Option<Presented> {
     let stream = super::connect(&super::HttpClient::new(target.clone())).await.ok()?;
     let error = TlsConnector::from(Arc::new(trusts_nothing)).connect(name, stream).await.err()?;
 
-    let unknown_name = rustls::Error::AlertReceived(AlertDescription::UnrecognisedName);
-    if error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&unknown_name) {
-        return Some(Presented::UnknownName);
+    if let Some(certificate) = latest.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        return Some(Presented::Certificate(certificate));
     }
-    latest.lock().unwrap_or_else(PoisonError::into_inner).take().map(Presented::Certificate)
+
+    let cause: &rustls::Error = error.get_ref()?.downcast_ref()?;
+    let is_unknown = *cause == rustls::Error::AlertReceived(AlertDescription::UnrecognisedName);
+    Some(if is_unknown { Presented::UnknownName } else { Presented::Unreadable })
 }
 
 /// The text must not contain the current time, because a changed failure reason is sent to all peers.

@@ -133,7 +133,7 @@ impl Checker {
 
                 let mut findings = shared.lock().unwrap_or_else(PoisonError::into_inner);
                 let failure = match outcome {
-                    CheckOutcome::Passed => None,
+                    CheckOutcome::Passed | CheckOutcome::Limited => None,
                     CheckOutcome::Failed(reason) => Some(Arc::<str>::from(reason)),
                     CheckOutcome::NotRunnable(reason) => {
                         (findings.passed, findings.local_error) = (false, Some(reason.into()));
