@@ -17,7 +17,7 @@ INSTALLED = "systemd,systemd-sysv,dbus,python3,iproute2,procps,ca-certificates"
 # The packages in the image's apt cache, which a machine can install without a network.
 CACHED = (
     "nginx-light haproxy logrotate rpm sudo nftables netbase ethtool ipvsadm kmod ufw firewalld git acl"
-    " needrestart certbot pebble podman runc netavark iptables libnginx-mod-stream"
+    " needrestart certbot pebble podman runc netavark iptables libnginx-mod-stream python3-grpcio"
 )
 ENVIRONMENT = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",

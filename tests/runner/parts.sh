@@ -352,6 +352,7 @@ part_short-cases() {
     count tests/installed/consistency.py "is rewritten while"
     count tests/discovery.py "$VIPWARD" nginx+directory
     count tests/installed/busy_site.py nginx+one-vip+deploy
+    count tests/installed/sensitive_sites.py haproxy+connection-limit
 }
 
 part_chaos-fresh() { chaos --count 100; }
@@ -373,6 +374,7 @@ part_busy-site() {
     prepared package/test || return 0
     build_program
     count tests/installed/busy_site.py
+    count tests/installed/sensitive_sites.py
 }
 
 part_advice() {
