@@ -64,7 +64,7 @@ class Crash:
             self.world.crash(next(iter(self.world.masters.values())), has_agent=self.has_agent)
 
     def terminate(self, instance_id: str) -> None:
-        # Exemption: the last inspection before a termination cannot show a crash that happens during that inspection.
+        # EXEMPTION: recall. The last inspection before a termination cannot show a crash during that inspection.
         if self.crashed_at and time.monotonic() - self.crashed_at < 1:
             self.is_exempt = True
             raise Killed
