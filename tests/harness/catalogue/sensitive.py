@@ -20,7 +20,7 @@ CERTIFICATE_COUNT = 150
 CERTIFICATE_DIRECTORY = "/etc/haproxy/certs"
 UPGRADE = f"GET / HTTP/1.1\r\nHost: {SERVER_NAME}\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n".encode()
 
-# Debian's gRPC library for Python, which resets a request that is not a call.
+# Debian's gRPC library for Python. It answers a GET, but other libraries reset it, which `init` cannot know without harm.
 GRPC_SERVER = f"""import concurrent.futures, grpc
 server = grpc.server(concurrent.futures.ThreadPoolExecutor())
 method = grpc.unary_unary_rpc_method_handler(lambda request, context: request)
@@ -136,7 +136,7 @@ class BackendSite:
 
     write: Callable[[Container, list[str]], None]
     is_served: Callable[[str], bool]
-    # Whether the load balancer treats a GET as a failure of the backend.
+    # Whether a GET may count as a failure of the backend, so that `init` must not enable the probe.
     fails_probe: bool = True
 
 
