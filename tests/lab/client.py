@@ -19,6 +19,7 @@ from users import TIMEOUT_SECONDS
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: service\r\nUser-Agent: lab\r\n\r\n"
 RESET_ON_CLOSE = b"\x01\x00\x00\x00\x00\x00\x00\x00"  # SO_LINGER of 0: no TIME_WAIT is left anywhere.
+SYN_SENT = 2  # A value of the first byte of the kernel's `struct tcp_info`.
 
 
 class Client:
@@ -28,6 +29,8 @@ class Client:
         self.poll = select.epoll()
         self.open = {}
         self.order = deque()  # Of descriptors and start times: the time-out is the same for all, so the first is due first.
+        self.established = deque()  # The same, for the requests that may wait longer for their answers.
+        self.answer_timeout = TIMEOUT_SECONDS
         self.targets = []
         self.interval = 0
         self.next = None
@@ -35,8 +38,9 @@ class Client:
         self.recent = deque(maxlen=100_000)
         self.turn = 0
 
-    def start(self, directory, targets, interval):
+    def start(self, directory, targets, interval, answer_timeout):
         self.stop()
+        self.answer_timeout = answer_timeout
         self.lines = Lines(os.path.join(directory, "client.jsonl"))
         self.targets, self.interval, self.next = targets, interval, now()
         self.recent.clear()
@@ -51,7 +55,8 @@ class Client:
 
     def send_due(self):
         while self.next is not None and self.next <= now():
-            self.next += self.interval
+            # After a pause of this process, the requests that it has missed are not sent in a burst.
+            self.next = max(self.next + self.interval, now())
             for target in self.targets:
                 self.send(target)
 
@@ -112,18 +117,32 @@ class Client:
         if self.lines:
             self.lines.write(**line)
 
-    def expire(self):
-        late = now() - TIMEOUT_SECONDS
-        while self.order and (self.order[0][1] <= late or self.order[0][0] not in self.open):
-            number, at = self.order.popleft()
+    def overdue(self, queue, timeout):
+        """Removes the requests that are older than `timeout` from the queue, and yields those that are still open."""
+        late = now() - timeout
+        while queue and (queue[0][1] <= late or queue[0][0] not in self.open):
+            number, at = queue.popleft()
             if number in self.open and self.open[number][1] == at:
+                yield number, at
+
+    def expire(self):
+        """The kernels answer a SYN however busy the processes are, so only an established connection may wait longer."""
+        for number, at in self.overdue(self.order, TIMEOUT_SECONDS):
+            if is_connecting(self.open[number][0]):
                 self.finish(number, None, "timeout")
+            else:
+                self.established.append((number, at))
+
+        for number, _ in self.overdue(self.established, self.answer_timeout):
+            self.finish(number, None, "timeout")
 
     def wait(self):
         """How long nothing is due."""
         due = [self.next] if self.next is not None else []
         if self.order:
             due.append(self.order[0][1] + TIMEOUT_SECONDS)
+        if self.established:
+            due.append(self.established[0][1] + self.answer_timeout)
         return max(min(due) - now(), 0) if due else -1
 
     def sent_since(self, since):
@@ -138,11 +157,17 @@ class Client:
             self.stop()
         elif order == "requests":
             return self.sent_since(fields["since"])[::-1]
+        elif order == "oldest_open":
+            return min((at for _, at, _, _ in self.open.values()), default=None)
         elif order == "served":
             return any(line["server"] == fields["server"] and fields["target"] in (None, line["target"]) for line in self.sent_since(fields["since"]))
         else:
             raise ValueError(order)
         return None
+
+
+def is_connecting(connection):
+    return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == SYN_SENT
 
 
 def name_of(code):

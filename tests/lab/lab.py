@@ -23,7 +23,8 @@ __all__ = ["BALANCERS", "LINK_PORT", "Lab", "QUIET_SECONDS", "Unmet", "demand", 
 class Lab:
     """What a scenario gets: `lab["lb-a"]`, `lab.cloud`, `lab.users`."""
 
-    def __init__(self, world, scenario, directory):
+    def __init__(self, world, scenario, directory, is_shared=False):
+        self.is_shared = is_shared  # Whether other tests use the cores, so that no duration is judged.
         world = scenario.settings.view(world)
         self.world, self.scenario, self.settings, self.directory = world, scenario, scenario.settings, directory
         self.faults = Lines(directory / "faults.jsonl")
@@ -45,7 +46,7 @@ class Lab:
         self.truth = Truth(self.balancers, directory / "configurations.jsonl") if self.settings.consistency else None
         self.layouts = Layouts(self)
         self.cloud = Cloud(world, directory, self.faults)
-        self.users = Users(world.client, directory, self.settings.client_ms)
+        self.users = Users(world.client, directory, self.settings.client_ms, is_shared)
         self.started, self.clock, self.faults_ended = now(), both_clocks(), None
         world.gateway.ask("begin", directory=str(directory), names={ids["interface"]: name for name, ids in world.nodes.items()})
         self.expected = {"moves": {group.name: [0, 0] for group in self.settings.groups}, "master": {}, "converges": True, "lost_requests_allowed": None}
@@ -173,9 +174,9 @@ class Lab:
     def timely(self, condition: object, message: str, start: float, end: float, min_stall_ms: float = MIN_STALL_MS) -> None:
         """Checks a bound on the duration of something between `start` and `end`. Never use this for a safety property.
 
-        A violation does not end the scenario, so that its remaining checks still run. See retries.py.
+        Only a quiet run judges it. A violation does not end the scenario, so that its remaining checks still run. See retries.py.
         """
-        if not condition:
+        if not condition and not self.is_shared:
             self.timing_failures.append(Failure(message, ((start, end),), min_stall_ms))
 
     def nothing_lost(self, since: float, target: str | None = None) -> None:

@@ -50,9 +50,9 @@ def attempt(action):
         return None, repr(error)
 
 
-def run(world, scenario, directory):
+def run(world, scenario, directory, is_shared):
     """One scenario from its clean cluster to the judge's verdict: its account, and every reason why it failed."""
-    lab, failure = attempt(lambda: Lab(world, scenario, directory))
+    lab, failure = attempt(lambda: Lab(world, scenario, directory, is_shared))
     if failure:
         return "", [Failure(f"{NO_CLUSTER}: {failure}")]
     account, failure = attempt(lambda: scenario.action(lab))
@@ -84,7 +84,7 @@ def parse_arguments():
     parser.add_argument("--alone", choices=("only", "skip"), help="selects or omits the scenarios that must run alone")
     parser.add_argument("--mutation", action="append", metavar="WORD=NAME", help="requires that a scenario fails with this mutation")
     parser.add_argument("--directory", type=Path, default=REPOSITORY / "target/test-logs/lab")
-    parser.add_argument("--worker", type=int, help="shares the directory, and thereby the work, with other labs")
+    parser.add_argument("--worker", type=int, help="shares the directory, and thereby the work, with other labs; no duration is judged")
     return parser.parse_args()
 
 
@@ -122,9 +122,10 @@ def main():
         print(f"   FAILED: the lab comes up: {failure}\n0 passed, 1 failed, 0 skipped")
         return 1
     print(f"   the lab is up ({time.monotonic() - began:.1f} s)")
-    stalls = StallMonitor(is_precise=not arguments.worker)
+    stalls = None if arguments.worker else StallMonitor(is_precise=True)
     verdicts = [action(world, stalls, subject, root / name) for name, action, subject in jobs if claim(root / name)]
-    stalls.close()
+    if stalls:
+        stalls.close()
     world.end()
     passed, failed = verdicts.count(True), verdicts.count(False)
     if failed:
@@ -134,16 +135,16 @@ def main():
 
 
 def report(world, stalls, scenario, directory):
-    """Runs it and prints its verdict."""
+    """Runs it and prints its verdict. A shared run has no monitor for `stalls`, and is never retried."""
     began, accounts = time.monotonic(), []
 
     def once(retry):
-        account, failures = run(world, scenario, fresh(directory.with_name(f"{directory.name}-r{retry}")) if retry else directory)
+        account, failures = run(world, scenario, fresh(directory.with_name(f"{directory.name}-r{retry}")) if retry else directory, not stalls)
         accounts.append(account)
         return failures
 
     title = f"{scenario.number} {scenario.title}"
-    failures = run_with_retries(title, once, stalls.take)
+    failures = run_with_retries(title, once, stalls.take) if stalls else once(0)
     title += f" ({time.monotonic() - began:.1f} s)"
     if not failures:
         print(f"   ok: {title}{': ' + accounts[-1] if accounts[-1] else ''}")
@@ -152,11 +153,11 @@ def report(world, stalls, scenario, directory):
     return not failures
 
 
-def report_mutation(world, _stalls, pair, directory):
+def report_mutation(world, stalls, pair, directory):
     """Runs the scenarios of WORD=NAME with that mutation until one detects it. Timing failures do not count."""
     word, CLEAN["VIPWARD_MUTATION"] = pair.split("=")
     for scenario in chosen(all_scenarios(), [word]):
-        _, failures = run(world, scenario, fresh(directory.with_name(f"{directory.name}-{folder(scenario)}")))
+        _, failures = run(world, scenario, fresh(directory.with_name(f"{directory.name}-{folder(scenario)}")), not stalls)
         if found := [f.message for f in failures if not f.intervals and not f.message.startswith(NO_CLUSTER)]:
             print(f"   caught: {pair}: {found[0].splitlines()[0][:160]}")
             return True

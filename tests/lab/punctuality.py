@@ -45,11 +45,14 @@ class Sample:
     late: float
 
 
-# EXEMPTION: the lab accepts late heartbeats in a sample that overlaps a measured stall of the test machine, if the stall
+# EXEMPTION: a quiet run accepts late heartbeats in a sample that overlaps a measured stall of the test machine, if the stall
 # lasts at least half a heartbeat interval. Such samples may contain at most half of all heartbeats. Reason: Some
 # hypervisors pause a busy guest for 100 ms every few seconds, so that no attempt is free of stalls.
 class Punctual:
-    """Requires that no heartbeat of any node is lost, or late by more than an interval, while this context is entered."""
+    """Requires that no heartbeat of any node is lost, or late by more than an interval, while this context is entered.
+
+    That is a duration, so a shared run does not judge it.
+    """
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -60,12 +63,18 @@ class Punctual:
         self.sampler = threading.Thread(target=self.sample_until_finished)
 
     def __enter__(self) -> "Punctual":
+        if self.lab.is_shared:
+            return self
+
         self.sample()
         self.monitor = StallMonitor(is_precise=False)
         self.sampler.start()
         return self
 
     def __exit__(self, exception_type: object, *_: object) -> None:
+        if self.lab.is_shared:
+            return
+
         self.finished.set()
         self.sampler.join()
 

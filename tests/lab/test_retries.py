@@ -21,8 +21,8 @@ Action = Callable[[Lab], None]
 
 
 class StubLab(Lab):
-    def __init__(self, *_: Any) -> None:
-        self.timing_failures = []
+    def __init__(self, *arguments: Any) -> None:
+        self.is_shared, self.timing_failures = arguments[-1], []
 
     def settle(self) -> None:
         pass
@@ -48,9 +48,12 @@ def loses(error: str, *times: float) -> Action:
 
 
 def outcome(
-    first: Action, stall: Interval = STALL, later: Action = passes, verdict: Verdict | None = None
+    first: Action, stall: Interval | None = STALL, later: Action = passes, verdict: Verdict | None = None
 ) -> tuple[bool, int]:
-    """Runs a scenario whose first attempt is `first`, with the findings `verdict`. Returns whether it passed, and the printed retries."""
+    """Runs a scenario whose first attempt is `first`, with the findings `verdict`. Returns whether it passed, and the printed retries.
+
+    Without a `stall`, the run is shared.
+    """
     actions, verdicts, output = iter([first]), iter([verdict]), io.StringIO()
     stub = Scenario(1, "stub", Settings(), lambda lab: next(actions, later)(lab))
     with (
@@ -58,7 +61,7 @@ def outcome(
         mock.patch.multiple(main, Lab=StubLab, judge=lambda _: next(verdicts, None)),
         contextlib.redirect_stdout(output),
     ):
-        passed = main.report(None, mock.Mock(take=lambda: [stall]), stub, Path(directory) / "records")
+        passed = main.report(None, stall and mock.Mock(take=lambda: [stall]), stub, Path(directory) / "records")
     return passed, output.getvalue().count("   retried: ")
 
 
@@ -89,6 +92,11 @@ class Retries(unittest.TestCase):
 
     def test_timing_failure_with_a_short_stall_fails(self) -> None:
         self.assertEqual(outcome(slow, stall=(10.0, 10.02)), (False, 0))
+
+    def test_shared_run_judges_only_events_and_never_retries(self) -> None:
+        self.assertEqual(outcome(slow, stall=None), (True, 0))
+        for action in (two_holders, loses("timeout", 10.0), loses("refused", 10.0), loses("reset", 10.0)):
+            self.assertEqual(outcome(action, stall=None), (False, 0))
 
     def test_retries_are_limited(self) -> None:
         self.assertEqual(outcome(slow, later=slow), (False, 2))

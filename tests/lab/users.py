@@ -2,19 +2,23 @@
 from records import now
 from waiting import wait_until
 
+# Shorter than TCP's first retransmission of a SYN, so a lost SYN is a lost request.
 TIMEOUT_SECONDS = 0.25
+# How long an established connection waits for its answer while other tests share the cores.
+SHARED_ANSWER_TIMEOUT_SECONDS = 1.8
 
 
 class Users:
     """Asks the client."""
 
-    def __init__(self, client, directory, interval_ms):
+    def __init__(self, client, directory, interval_ms, is_shared=False):
         self.client, self.directory, self.interval = client, directory, interval_ms / 1000
+        self.answer_timeout = SHARED_ANSWER_TIMEOUT_SECONDS if is_shared else TIMEOUT_SECONDS
         self.running = False
 
     def start(self, *targets):
         """Begins the open loop, at 198.51.100.10 unless told otherwise."""
-        self.client.ask("start", directory=str(self.directory), targets=targets or ["198.51.100.10"], interval=self.interval)
+        self.client.ask("start", directory=str(self.directory), targets=targets or ["198.51.100.10"], interval=self.interval, answer_timeout=self.answer_timeout)
         self.running = True
 
     def stop(self):
@@ -31,6 +35,7 @@ class Users:
         """Waits until what has been sent so far is answered or given up."""
         sent = now()
         wait_until("a client gets an answer", lambda: any(line["at"] + line["took"] > sent + TIMEOUT_SECONDS for line in self.requests(sent)))
+        wait_until("the earlier requests end", lambda: (self.client.ask("oldest_open") or now()) > sent)
 
     def lost(self, since=0, target=None):
         return [line for line in self.requests(since, target) if not line["server"]]

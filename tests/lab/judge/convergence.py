@@ -35,8 +35,7 @@ def bound(scenario):
 
 
 # EXEMPTION: I3. The lab does not check convergence if a fault lasts until the end of the scenario, or if an event log
-# has lost lines. Its convergence check accepts the loss of 5 % of the client requests. Reason: A run with a lasting
-# fault or an incomplete log cannot show convergence. Scenarios set their own limits for lost requests.
+# has lost lines. Reason: A run with a lasting fault or an incomplete log cannot show convergence.
 def judge(recording, calls, verdict):
     del calls
     scenario = recording.scenario
@@ -188,6 +187,6 @@ def clients_are_served(recording, group, since, verdict):
             verdict.find("I3", wrong[0]["at"], f"{wrong[0]['server']} served {address} although {master} is the one master and holds it", wrong[0])
         elif len(rows) < tolerances.CLIENT_LEAST_REQUESTS:
             verdict.note(None, f"only {len(rows)} requests to {address} after it came to {master}: that none are lost is not judged")
-        elif len(lost) > tolerances.CLIENT_ERROR_SHARE * len(rows):
+        elif lost:
             sentence = f"{len(lost)} of the last {len(rows)} requests to {address} were lost although {master} holds it"
             verdict.find("I3", lost[0]["at"], sentence, lost[0], lost[-1], timeouts=timeouts_of(lost))

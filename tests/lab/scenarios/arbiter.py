@@ -8,6 +8,8 @@ STORAGE = ["GetObject", "PutObject"]
 LEASE_SECONDS = 5
 # A balancer uses its own record each 15 s, and tells of trouble when it fails twice.
 NOTICED_WITHIN = 60
+# The record is rightly used if a reply is half an interval late, which a busy machine must not cause.
+SLOW_HEARTBEATS = {"heartbeat_ms": 1000, "misses": 3}
 
 
 def vote(node):
@@ -15,7 +17,7 @@ def vote(node):
     return node.group()["arbiter"]["holder"]
 
 
-@scenario(61, "arbiter: not asked while both balancers hear each other", arbiter=ARBITER)
+@scenario(61, "arbiter: not asked while both balancers hear each other", arbiter=ARBITER, **SLOW_HEARTBEATS)
 def not_asked(lab):
     # Given a cluster that serves,
     master, standby = lab.start()
@@ -65,7 +67,7 @@ def cut_off(lab):
     return account
 
 
-@scenario(64, "arbiter: balancers cut from each other: exactly one acts", arbiter=ARBITER)
+@scenario(64, "arbiter: balancers cut from each other: exactly one acts", arbiter=ARBITER, **SLOW_HEARTBEATS)
 def cut_from_each_other(lab):
     # Given a cluster that serves,
     master, standby = lab.start()

@@ -182,6 +182,7 @@ def old_holder_dies(lab):
     lab.expect(moves={"web": [1, 1]}, master={"web": standby.name})
     wait_until("it passes them on", lambda: standby.status()["draining"])
     # when that dies,
+    died = now()
     master.cut()
     master.die()
     # then nothing is passed on any more: its callers are told at once that it is over, and new ones are served.
@@ -190,7 +191,7 @@ def old_holder_dies(lab):
     told = callers.end()
     demand(len(told["broken"]) >= 50, f"{len(told['broken'])} connections broke, though their machine is dead")
     slowest = max(one["waited"] for one in told["broken"])
-    demand(slowest < 5, f"a caller heard nothing for {slowest:.1f} s")
+    lab.timely(slowest < 5, f"a caller heard nothing for {slowest:.1f} s", died, now())
     return f"the last caller knew after {slowest:.1f} s"
 
 

@@ -1,7 +1,9 @@
 """The lab itself: its gateway, its data plane and its metadata do what the other scenarios rely on. No daemon runs here."""
 import json
+import signal
 import subprocess
 import sys
+import time
 
 from cloud_profile import REALISTIC
 from lab import Lab, demand, wait_until
@@ -140,6 +142,24 @@ def secondary(lab):
     demand(not any(line["server"] for line in lab.users.requests(since)), "an address is served by a node that the cloud does not show")
     run("ip", "-n", second.name, "addr", "add", "10.0.1.50/32", "dev", "eth0")
     lab.users.served_by(second)
+
+
+@scenario("lab", "a pause of 320 ms in nginx loses requests only in a quiet run", judged=False)
+def pause(lab):
+    node = lab.balancers[0]
+    node.nginx.start()
+    associate(lab, node)
+    lab.users.start()
+    lab.users.served_by(node)
+
+    since = now()
+    node.nginx.send(signal.SIGSTOP)
+    time.sleep(0.32)
+    node.nginx.send(signal.SIGCONT)
+    lab.nothing_lost(since)
+
+    failures, lab.timing_failures = lab.timing_failures, []
+    demand(bool(failures) != lab.is_shared, f"the pause was misjudged: {failures}")
 
 
 @scenario("lab", "instance metadata as the cloud has it", judged=False)

@@ -72,7 +72,7 @@ class Convergence(Spoiled):
     def test_clients_that_are_not_served(self):
         history = good()
         history.requests()
-        for row in history.client[-60:]:
+        for row in history.client[-1:]:
             row.update(server=None, error="timeout")
         self.finds(history, "I3", "were lost although")
 
