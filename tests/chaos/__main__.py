@@ -3,13 +3,12 @@
 import argparse
 import json
 import os
-import random
 import sys
 import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 
@@ -33,14 +32,12 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument(
         "--count", type=int, default=10, help="without SEED, the number of consecutive seeds (default: 10)"
     )
-    parser.add_argument(
-        "--first", type=int, default=random.randrange(10**9), help="the first of those seeds (default: random)"
-    )
+    parser.add_argument("--first", type=int, default=0, help="the first of those seeds (default: 0)")
     parser.add_argument(
         "--at-once",
         type=int,
         default=2 * (os.cpu_count() or 1),
-        help="the number of clusters at a time (default: 2 per CPU)",
+        help="the number of clusters at a time (default: 2 per CPU); durations are judged only in a single one",
     )
     parser.add_argument("--steps", help="run only these steps, such as 0,2")
     parser.add_argument(
@@ -58,7 +55,7 @@ def parse_arguments() -> argparse.Namespace:
         "--sabotage",
         nargs="*",
         choices=list(SABOTAGES),
-        help="test the judge with these sabotaged clusters, or with all",
+        help="test the judge with these sabotaged clusters, or with all, one at a time",
     )
     parser.add_argument(
         "--differential",
@@ -74,6 +71,7 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--logs", type=Path, default=TARGET / "test-logs/chaos", help="where the logs are kept")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    parser.add_argument("--shared", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--without-seamless", action="store_true", help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -88,7 +86,7 @@ def run_trial(arguments: argparse.Namespace) -> None:
     )
 
     sabotage = SABOTAGES[arguments.sabotage[0]] if arguments.sabotage else None
-    findings = trial.run(plan, arguments.inside, arguments.logs, sabotage)
+    findings = trial.run(replace(plan, is_shared=arguments.shared), arguments.inside, arguments.logs, sabotage)
     (arguments.logs / FINDINGS).write_text(json.dumps([asdict(finding) for finding in findings]))
 
 
@@ -125,9 +123,11 @@ def main() -> int:
         run_trial(arguments)
         return 0
 
+    at_once = 1 if arguments.sabotage is not None or len(arguments.seeds) == 1 else arguments.at_once
     with tempfile.TemporaryDirectory(prefix="vipward-chaos-") as directory:
-        campaign = Campaign(image.build(Path(directory), arguments.program), arguments.logs.resolve())
-        run_jobs(select_jobs(arguments, campaign), arguments.at_once)
+        layer = image.build(Path(directory), arguments.program)
+        campaign = Campaign(layer, arguments.logs.resolve(), is_shared=at_once > 1)
+        run_jobs(select_jobs(arguments, campaign), at_once)
 
     for name in arguments.require:
         campaign.require_judged(name)

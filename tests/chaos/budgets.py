@@ -6,7 +6,7 @@ the cloud takes for a move, which is measured.
 
 from .actions import Effect, Symptom
 from .layout import Layout
-from .plan import Step
+from .plan import Plan, Step
 
 # docs/checks-and-hooks.md and docs/configuration.md
 CHECK_INTERVAL, CHECK_TIMEOUT, FALL, RISE, GRACE = 1.0, 0.5, 3, 2, 0.5
@@ -21,6 +21,12 @@ STOP_TIMEOUT = 5.0
 ELECTION = 0.6
 # README.md: the outage when nginx hangs, with `seamless`.
 BRIDGED_HANG = 0.185
+# How long a shared run waits for an event beyond its budget, before it concludes that the event will never happen.
+SHARED_DEADLINE = 20.0
+
+
+def overtime(plan: Plan) -> float:
+    return SHARED_DEADLINE if plan.is_shared else 0.0
 
 
 def heartbeat(layout: Layout) -> float:

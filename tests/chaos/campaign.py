@@ -53,8 +53,8 @@ def selection(plan: Plan) -> str:
 
 
 class Campaign:
-    def __init__(self, layer: Path, logs: Path) -> None:
-        self.layer, self.logs = layer, logs
+    def __init__(self, layer: Path, logs: Path, *, is_shared: bool) -> None:
+        self.layer, self.logs, self.is_shared = layer, logs, is_shared
         self.results: list[Result] = []
 
     def run_seed(self, seed: int, steps: str | None, *, reduce: bool) -> None:
@@ -119,6 +119,7 @@ class Campaign:
         logs.mkdir(parents=True)
 
         program = Path(__file__).with_name("__main__.py")
+        options += ("--shared",) * self.is_shared
         done = isolated(
             program, plan.seed, f"--steps={selection(plan)}", "--inside", self.layer, "--logs", logs, *options
         )

@@ -20,7 +20,7 @@ PLANNED_MOVES = ["switch_over", "restart_daemon", "enter_maintenance"]
 BACKEND_FAILURES = ["lose_backend", "fail_shared_backend"]
 # The shares of the other stories, except `missed_change`, that are replaced by a single kind of event. Overlapping
 # actions rarely leave an outage or a drain that can be judged.
-BACKEND_SHARE, DRAINING_SHARE, SINGLE_FAILURE_SHARE = 0.08, 0.08, 0.3
+BACKEND_SHARE, DRAINING_SHARE, SINGLE_FAILURE_SHARE, MAINTENANCE_SHARE = 0.08, 0.08, 0.32, 0.05
 
 
 @dataclass(frozen=True)
@@ -47,6 +47,8 @@ class Plan:
     seed: int
     layout: Layout
     steps: list[Step]
+    # Whether other clusters use the cores, so that only events are judged, and no durations.
+    is_shared: bool = False
 
     def affected(self, effect: Effect) -> set[str]:
         """The nodes on which a step has any of these effects."""
@@ -125,6 +127,11 @@ def single_failure(draft: Draft) -> None:
 
 def drained_move(draft: Draft) -> None:
     draft.add(0, MASTER, PLANNED_MOVES)
+
+
+def maintenance(draft: Draft) -> None:
+    """Only without `seamless` does the command say that the load balancer can be stopped."""
+    draft.add(0, MASTER, ["enter_maintenance"])
 
 
 def master_without_backend(draft: Draft) -> None:
@@ -209,6 +216,8 @@ def draw(seed: int, selection: str | None = None) -> Plan:
         draft, story = Draft(chance, with_bridge(draft.layout)), drained_move
     elif lot < BACKEND_SHARE + DRAINING_SHARE + SINGLE_FAILURE_SHARE:
         story = single_failure
+    elif lot < BACKEND_SHARE + DRAINING_SHARE + SINGLE_FAILURE_SHARE + MAINTENANCE_SHARE:
+        draft, story = Draft(chance, replace(draft.layout, seamless=False)), maintenance
     story(draft)
 
     return Plan(

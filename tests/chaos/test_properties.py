@@ -79,6 +79,10 @@ def after_missed_release(outage: float) -> History:
     return history
 
 
+def shared(history: History) -> History:
+    return replace(history, plan=replace(history.plan, is_shared=True))
+
+
 def reports(level: str, alarms: dict[str, str]) -> dict[str, list[Report]]:
     return {"lb-b": [Report(at, {"web": level}, {"web": level}, alarms) for at in range(END)]}
 
@@ -104,6 +108,29 @@ class PropertyTests(unittest.TestCase):
         history.owners["web"].append((15, "lb-b"))
         history.sessions["stream"].append(Session(0, cut=15))
         self.assert_violates(history, "moves", "streams")
+
+    def test_a_shared_run_accepts_a_slow_failover_but_no_other_loss(self) -> None:
+        self.assert_violates(failover(LAN, 10), "outage")
+        self.assert_violates(shared(failover(LAN, 10)))
+
+        history = failover(LAN, 10)
+        history.requests["web", 80] = requests(
+            {0: answer("lb-a"), 20: LOST, 30: answer("lb-b"), 35: LOST, 35.1: answer("lb-b")}
+        )
+        self.assert_violates(shared(history), "outage")
+
+    def test_a_shared_run_requires_that_the_failover_happens(self) -> None:
+        history = healthy(LAN, ("kill_balancer", "lb-a", 1, END))
+        history.inspections["lb-a"] = history.requests["web", 80] = requests({0: answer("lb-a"), 1: LOST})
+        self.assert_violates(shared(history), "outage")
+
+    def test_a_shared_run_requires_that_a_hang_is_bridged_before_the_move(self) -> None:
+        layout = replace(CLOUD, seamless=True)
+        cause = healthy(layout, ("freeze_balancer", "lb-a", 20, END))
+        for moved, violated in [(23, []), (21, ["stall"])]:
+            history = replace(failover(layout, 1), plan=cause.plan, periods=cause.periods)
+            history.owners["web"][-1] = (moved, "lb-b")
+            self.assert_violates(shared(history), *violated)
 
     def test_a_hang_may_cost_only_the_readmes_figure(self) -> None:
         layout = replace(CLOUD, seamless=True)
@@ -256,7 +283,7 @@ class PlanTests(unittest.TestCase):
 
         self.assertGreaterEqual(sum(misses_change(draw(seed)) for seed in range(1000)), 200)
 
-    def test_enough_seeds_judge_an_outage_or_a_drain(self) -> None:
+    def test_enough_seeds_judge_an_outage_a_drain_or_the_advice(self) -> None:
         template = healthy(LAN)
         histories = [replace(template, plan=draw(seed)) for seed in range(2000)]
 
@@ -265,5 +292,10 @@ class PlanTests(unittest.TestCase):
             has_failed = first.node == "lb-a" and Effect.SERVICE in first.action.effect
             return has_failed and not depends_on_consistency(history, "web")
 
+        def approves_stop(history: History) -> bool:
+            steps = [(step.action.name, step.node) for step in history.plan.steps]
+            return steps == [("enter_maintenance", "lb-a")] and not history.plan.layout.seamless
+
         self.assertGreaterEqual(sum(map(fails_over, histories)), len(histories) / 3)
+        self.assertGreaterEqual(sum(map(approves_stop, histories)), len(histories) / 40)
         self.assertGreaterEqual(sum(map(must_drain, histories)), len(histories) / 20)

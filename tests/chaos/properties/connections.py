@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from harness.lasting_client import Session, Wait
 
+from .. import budgets
 from ..expectations import is_single_planned_move, must_lose_nothing, must_stay
 from ..history import REQUEST_INTERVAL, History
 from .finding import Finding
@@ -60,7 +61,7 @@ def judge_wait(history: History, kind: str, wait: Wait) -> Finding:
             unserved_until, served = sample.sent, 0
 
         # TCP doubles its pauses, so the next retransmission can take as long as the outage did.
-        if served * REQUEST_INTERVAL > unserved_until - wait.began + RELEASE_SECONDS:
+        if served * REQUEST_INTERVAL > unserved_until - wait.began + RELEASE_SECONDS + budgets.overtime(history.plan):
             return Finding(
                 "hang",
                 f"the {kind} connection hangs from {history.clock(wait.began)}, although {served} new connections were served",

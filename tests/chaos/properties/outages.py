@@ -59,8 +59,11 @@ def budgets_hold(history: History, situations: Situations) -> Iterator[Finding]:
 def spend_budgets(
     history: History, situations: Situations, group: str, port: int, samples: list[Sample]
 ) -> Finding | None:
-    """Each failure adds its budget to an account. Every request then uses some of it, unless vipward has to wait for something."""
-    grants, remaining = step_budgets(history), 0.0
+    """Each failure adds its budget to an account. Every request then uses some of it, unless vipward has to wait for something.
+
+    In a shared run, an outage that begins within its budget may outlast it. Once the outage has ended, no request may fail.
+    """
+    grants, remaining, overtime = step_budgets(history), 0.0, 0.0
     was_possible, is_judged, is_open = True, False, False
     excess: list[Sample] = []
 
@@ -76,8 +79,14 @@ def spend_budgets(
 
         is_failing = is_possible and (not sample.is_prompt or owner not in around[-1].serving)
         is_judged |= is_failing
-        is_open = is_failing and remaining > 0
-        if is_possible and not sample.is_prompt and remaining == 0:
+
+        if remaining > 0:
+            overtime = budgets.overtime(history.plan)
+        elif is_possible:
+            overtime = max(overtime - REQUEST_INTERVAL, 0.0) if is_failing else 0.0
+
+        is_open = is_failing and remaining + overtime > 0
+        if is_possible and not sample.is_prompt and remaining + overtime == 0:
             excess.append(sample)
 
         is_fault_pending = sample.is_prompt and any(
@@ -147,7 +156,7 @@ def bridge_refuses_nothing(history: History, situations: Situations) -> Iterator
 # EXEMPTION: `stall`. A connection that was opened before the hang may fail, even if its TLS handshake delays its
 # request until the hang. Reason: The bridge cannot move a connection that the hung load balancer has already accepted.
 def stall_is_bridged(history: History) -> Iterator[Finding]:
-    """Judges a hang that is the first step, until the next step begins."""
+    """Judges a hang that is the first step, until the next step begins. A shared run judges only the order of events."""
     layout = history.plan.layout
     periods = sorted(history.periods, key=lambda period: period.began)
     if not periods or periods[0].step.action.symptom is not Symptom.HANG or not layout.has_queue_check:
@@ -159,10 +168,17 @@ def stall_is_bridged(history: History) -> Iterator[Finding]:
     until = min((period.began - TIMEOUT for period in later), default=math.inf)
 
     for (group, port), samples in history.requests.items():
-        if layout.first_owners[group] == hang.step.node and until > hang.applied:
-            failed = sum(hang.applied < sample.opened < until and not sample.is_prompt for sample in samples)
+        if layout.first_owners[group] != hang.step.node or until <= hang.applied:
+            continue
+
+        during_hang = [sample for sample in samples if hang.applied < sample.opened < until]
+        if not history.plan.is_shared:
+            failed = sum(not sample.is_prompt for sample in during_hang)
             violation = f"{failed} requests to {group}:{port} failed during a hang, but at most {allowed} may"
             yield Finding("stall", violation if failed > allowed else "")
+        elif moved := next((at for at, _ in history.moves(group) if hang.applied < at < until), None):
+            is_bridged = any(sample.is_prompt and sample.opened < moved for sample in during_hang)
+            yield Finding("stall", "" if is_bridged else f"no request to {group}:{port} was bridged before the move")
 
 
 def no_harm(history: History) -> Iterator[Finding]:

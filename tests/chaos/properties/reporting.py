@@ -68,7 +68,7 @@ def status_agrees_with_client(history: History, situations: Situations) -> Itera
 
 
 def compare_reports(history: History, situations: Situations, node: str, group: str) -> Finding:
-    limit, wrong = permitted_lag(history) / STATUS_INTERVAL, 0
+    limit, wrong = (permitted_lag(history) + budgets.overtime(history.plan)) / STATUS_INTERVAL, 0
     for report in history.reports[node]:
         if history.is_cloud_moving(group, report.at):
             continue
