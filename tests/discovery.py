@@ -16,7 +16,7 @@ import containerized
 from harness.catalogue import docker, image, podman
 from harness.catalogue.sites import Feature, Nginx
 from harness.commands import REPOSITORY
-from harness.runner import isolated, judged, summarize
+from harness.runner import is_left_to_ci, isolated, judged, summarize
 from harness.site import Machine, build_router
 from harness.waiting import require, wait
 
@@ -88,7 +88,7 @@ def main() -> int:
     if not set(sys.argv[2:]) <= set(CASES):
         sys.exit(f"the cases are: {' '.join(CASES)}")
 
-    cases = sys.argv[2:] or list(CASES)
+    cases = sys.argv[2:] or [case for case in CASES if not is_left_to_ci(case)]
     podman.prepare()
     if any(case in composed.PROJECTS for case in cases):
         docker.prepare()

@@ -287,7 +287,7 @@ fn sigterm_switches_over_and_exits_0() {
 }
 
 #[test]
-fn a_standby_and_a_witness_stop_immediately_without_a_failover() {
+fn a_standby_and_a_witness_stop_without_a_failover_and_in_time() {
     let mut cluster = Cluster::settled();
     for node in [WITNESS, 1] {
         let began = now();

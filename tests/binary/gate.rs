@@ -243,7 +243,7 @@ fn maintenance_mode_can_be_enabled_and_disabled() {
 }
 
 #[test]
-fn a_diff_that_cannot_be_made_reports_the_reason() {
+fn a_diff_that_cannot_be_made_reports_the_reason_in_time() {
     let mut cluster = compared();
     for (args, says) in [
         (&["diff", "lb-x"][..], "lb-x"),

@@ -91,7 +91,7 @@ fn hooks_receive_the_role_and_its_cause_but_none_of_the_daemons_secrets() {
 }
 
 #[test]
-fn a_hung_hook_does_not_delay_a_failover_and_ends_with_the_daemon() {
+fn a_hung_hook_does_not_delay_a_failover_and_ends_with_the_daemon_in_time() {
     // Given hooks that hang, each with a child,
     let hang = ", [\"sh\", \"-c\", \"sleep 100 & echo $! > child-POINT; wait\"]";
     let mut plan = plan(hang);

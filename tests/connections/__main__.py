@@ -7,7 +7,7 @@ import traceback
 from pathlib import Path
 
 from harness.commands import run
-from harness.runner import judged, summarize
+from harness.runner import is_left_to_ci, judged, summarize
 from harness.waiting import require
 
 from .cases import CASES
@@ -26,6 +26,7 @@ def main() -> int:
     options = parser.parse_args()
 
     cases = [case for case in CASES if any(word in case.__name__ for word in options.words or [""])]
+    cases = [case for case in cases if not is_left_to_ci(case.__name__)]
     for word in options.words:
         require(any(word in case.__name__ for case in cases), f"no case matches {word!r}")
 

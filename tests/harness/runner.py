@@ -18,6 +18,11 @@ def judged(name: str, faults: str = "") -> None:
     print(f"   {outcome}: {name}" + (f":\n{faults}" if faults else ""), flush=True)
 
 
+def is_left_to_ci(name: str) -> bool:
+    """Whether a release check omits this case. VIPWARD_EXCEPT has one part of a name in each line."""
+    return any(word in name for word in os.environ.get("VIPWARD_EXCEPT", "").splitlines())
+
+
 def summarize() -> int:
     """Prints the counts, and returns the exit code, which is 1 if a test failed or none ran."""
     print(f"{counts['ok']} passed, {counts['FAILED']} failed, 0 skipped")

@@ -15,7 +15,7 @@ from harness.catalogue.configurations import Configuration
 from harness.cloud import REGION, Cloud
 from harness.cluster import BALANCERS, InstalledCluster
 from harness.commands import TARGET
-from harness.runner import isolated, judged, summarize
+from harness.runner import is_left_to_ci, isolated, judged, summarize
 from harness.site import Machine, build_router
 from harness.waiting import require, wait
 
@@ -100,7 +100,7 @@ def run_cases(cases: list[str], run_case: Callable[[str, Path], None], descripti
         run_case(arguments.word, arguments.inside)
         return 0
 
-    selected = [name for name in cases if arguments.word in name]
+    selected = [name for name in cases if arguments.word in name and not is_left_to_ci(name)]
     if not selected:
         parser.error(f"no case contains {arguments.word!r}")
 

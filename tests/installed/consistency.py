@@ -22,7 +22,7 @@ from harness.cluster import BALANCERS, CONFIG
 from habits import HARMLESS, REAL, Case
 from harness.commands import REPOSITORY
 from harness.containers import prepare_debian
-from harness.runner import judged, summarize
+from harness.runner import is_left_to_ci, judged, summarize
 from harness.waiting import require, wait
 
 HAPROXY_FRONTEND = """
@@ -191,7 +191,7 @@ def run_tests(word: str, balancer: str) -> None:
         if balancer == "nginx"
         else {"a key that requires a restart is changed": restart_procedure}
     )
-    tests = {name: test for name, test in tests.items() if word in name}
+    tests = {name: test for name, test in tests.items() if word in name and not is_left_to_ci(name)}
     if not tests:
         return
     with tempfile.TemporaryDirectory(prefix="vipward-habits-") as directory:

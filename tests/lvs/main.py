@@ -1,7 +1,7 @@
 """Runs the tests, inside the guest that `tests/lvs/run` has started.
 
-    main.py [WORD...]
-    main.py nftables [WORD...]
+    main.py [--except] [WORD...]
+    main.py nftables [--except] [WORD...]
     main.py table|load|check-load
 """
 import sys
@@ -74,7 +74,9 @@ def main():
         tests, words = full_nat.TESTS | recipes.NFTABLES_TESTS, words[1:]
         TIMING["heartbeat_interval"] = "1s"  # The emulated CPU is ten times slower.
         waiting.POLL_SECONDS = 0.5
-    wanted = {title: test for title, test in tests.items() if not words or any(word in title for word in words)}
+    omits = words[:1] == ["--except"]
+    words = words[omits:]
+    wanted = {title: test for title, test in tests.items() if not words or any(word in title for word in words) != omits}
     if unmatched := [word for word in words if not any(word in title for title in tests)]:
         sys.exit(f"no test matches {unmatched}; there are:\n" + "\n".join(f"  {title}" for title in tests))
     verdicts = [attempt(title, test, directory(f"{number + 1}")) for number, (title, test) in enumerate(wanted.items())]

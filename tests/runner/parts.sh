@@ -164,6 +164,36 @@ suite() {
     count "$@"
 }
 
+# Builds the shipped binary, and passes it to the suites.
+build_shipped_program() {
+    cargo build --release || check "cargo build --release" false
+    export VIPWARD_BUILT=$target/release/vipward
+}
+
+# except WORD... -- COMMAND...: runs a release check without the cases that contain these words, because CI runs them.
+except() {
+    local words=()
+    while [[ $1 != -- ]]; do
+        words+=("$1")
+        shift
+    done
+    shift
+    VIPWARD_EXCEPT=$(printf '%s\n' "${words[@]}") "$@"
+}
+
+# --- the cases that CI takes from the release checks ------------------------------------------
+
+# A missed release, a bridged failure, a drain and a hang, each on a site that differs from Debian's default, behind a
+# firewall; and maintenance without `seamless`.
+readonly ci_chaos=("--require="{bridge,quarantine,draining,stall,advice} 838 399 2942 81 37)
+readonly ci_connections=(survive_a_switchover between_requests)
+readonly ci_habit="is rewritten while"
+readonly ci_discovery=nginx+directory
+readonly ci_busy_site=nginx+one-vip+deploy
+readonly ci_sensitive_site=haproxy+connection-limit
+readonly ci_lvs_nftables="first command serves"
+readonly ci_lvs=("director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes" "non-local address")
+
 # --- the parts ------------------------------------------------------------------------------
 
 # Builds once for all parts, and installs their prerequisites meanwhile. The stripped copy is half the size to package
@@ -259,11 +289,11 @@ part_simulation() {
 
 part_binary() {
     # They mostly wait, for elections and for deadlines.
-    count env "RUST_TEST_THREADS=$(($(nproc) * 2))" cargo test --no-fail-fast --test binary -- --skip demo
+    count env "RUST_TEST_THREADS=$(($(nproc) * 2))" cargo test --no-fail-fast --test binary -- --skip demo --skip _in_time
 }
 
-# The demo's lease is 300 ms, so nothing else runs beside these tests.
-part_binary-alone() { count cargo_test --test binary demo; }
+# The demo's lease is 300 ms, and the other tests judge a duration, so nothing else runs beside them.
+part_binary-alone() { count cargo_test --test binary -- demo _in_time; }
 
 part_fuzz() { count tests/fuzz 4000; }
 
@@ -302,7 +332,12 @@ apply_examples() {
 
 part_terraform-apply() { apply_examples self-healing minimal; }
 
-part_terraform-all() { apply_examples; }
+# CI applies `minimal`, and terraform-recipes applies `active-active`.
+part_terraform-all() {
+    local examples
+    mapfile -t examples < <(find terraform/examples -mindepth 1 -maxdepth 1 -type d ! -name minimal ! -name active-active -printf '%f\n' | sort)
+    apply_examples recipes "${examples[@]}"
+}
 
 part_package-build() {
     need_package_tools || { skip "package/build" "required tools are missing (see above)"; return; }
@@ -320,7 +355,7 @@ part_package-all() {
     prepared package/test && prepared tests/terraform/run || return 0
     build_program
     among terraform "${parts[@]}" || count tests/terraform/run # Renders the user data.
-    count package/test --all
+    count package/test --release
 }
 
 part_first-hour() {
@@ -330,7 +365,7 @@ part_first-hour() {
 
 part_first-hour-all() {
     prepared package/test || return 0
-    count tests/installed/new_user.py lan {elastic,secondary}-ip+{witness,arbiter}
+    count tests/installed/new_user.py lan elastic-ip+arbiter secondary-ip+{witness,arbiter}
 }
 
 # chaos ARGUMENT...
@@ -341,21 +376,19 @@ chaos() {
     count tests/chaos/run "$@"
 }
 
-# A bridged failure, a missed release, a drain and a hang, each on a site that differs from Debian's default, behind a
-# firewall.
-part_chaos() { chaos --at-once 2 --require={bridge,quarantine,draining,stall} 838 399 2942 81; }
+part_chaos() { chaos --at-once 2 "${ci_chaos[@]}"; }
 
 part_short-cases() {
-    suite tests/connections/run survive_a_switchover between_requests
+    suite tests/connections/run "${ci_connections[@]}"
     prepared package/test || return 0
-    count python3 tests/sync haproxy --first 4
-    count tests/installed/consistency.py "is rewritten while"
-    count tests/discovery.py "$VIPWARD" nginx+directory
-    count tests/installed/busy_site.py nginx+one-vip+deploy
-    count tests/installed/sensitive_sites.py haproxy+connection-limit
+    count python3 tests/sync haproxy --first 4 # The release check repeats these, because its other cases build on them.
+    count tests/installed/consistency.py "$ci_habit"
+    count tests/discovery.py "$VIPWARD" "$ci_discovery"
+    count tests/installed/busy_site.py "$ci_busy_site"
+    count tests/installed/sensitive_sites.py "$ci_sensitive_site"
 }
 
-part_chaos-fresh() { chaos --count 100; }
+part_chaos-seeds() { chaos --first 675340884 --count 100; }
 
 part_chaos-sabotage() { chaos --sabotage; }
 
@@ -363,18 +396,18 @@ part_chaos-differential() { chaos --differential; }
 
 part_habits() {
     prepared package/test || return 0
-    count tests/installed/consistency.py
+    except "$ci_habit" -- count tests/installed/consistency.py
     count tests/installed/upkeep.py
     build_program
-    count tests/discovery.py "$VIPWARD"
+    except "$ci_discovery" -- count tests/discovery.py "$VIPWARD"
 }
 
 part_busy-site() {
     need_package_tools || { skip "the busy site" "required tools are missing (see above)"; return; }
     prepared package/test || return 0
     build_program
-    count tests/installed/busy_site.py
-    count tests/installed/sensitive_sites.py
+    except "$ci_busy_site" -- count tests/installed/busy_site.py
+    except "$ci_sensitive_site" -- count tests/installed/sensitive_sites.py
 }
 
 part_advice() {
@@ -443,19 +476,17 @@ part_lab() { suite tests/lab/run --at-once "$labs" --alone skip; }
 
 part_lab-alone() { suite tests/lab/run --alone only --directory "$logs/lab-alone"; }
 
-part_lvs() { suite tests/lvs/run nftables "first command serves"; }
+part_lvs() { suite tests/lvs/run nftables "$ci_lvs_nftables"; }
 
-# A whole cluster shares one CPU under User-Mode Linux, and stops while the guest reads a file from a busy disk.
-part_lvs-alone() {
-    suite tests/lvs/run "director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes" \
-        "non-local address"
-}
+# A whole cluster shares one CPU under User-Mode Linux, and stops while the guest reads a file from a busy disk. The
+# cases that judge a duration run only here and in lvs-all.
+part_lvs-alone() { suite tests/lvs/run "${ci_lvs[@]}"; }
 
-part_lvs-all() { suite tests/lvs/run; }
+part_lvs-all() { suite tests/lvs/run --except "${ci_lvs[@]}"; }
 
-part_lvs-nftables() { suite tests/lvs/run nftables; }
+part_lvs-nftables() { suite tests/lvs/run nftables --except "$ci_lvs_nftables"; }
 
-part_connections() { suite tests/connections/run; }
+part_connections() { except "${ci_connections[@]}" -- suite tests/connections/run; }
 
 part_kernels() { suite tests/connections/run --guest; }
 
@@ -486,11 +517,18 @@ part_lab-mutations() {
     count tests/lab/teeth
 }
 
-part_seeds() {
-    local first=${VIPWARD_FIRST:-$((1000000000 + SRANDOM))} number=${seeds:-20000}
-    echo "   to repeat this run: VIPWARD_FIRST=$first tests/run seeds --seeds $number"
-    record "@seeds $first"
-    VIPWARD_FIRST=$first VIPWARD_SEEDS=$number count cargo_test --test simulation -- --nocapture
+# simulate FIRST
+simulate() {
+    record "@seeds $1"
+    VIPWARD_FIRST=$1 VIPWARD_SEEDS=${seeds:-20000} count cargo_test --test simulation -- --nocapture
+}
+
+part_seeds() { simulate 2945287706; }
+
+part_durations() {
+    build_shipped_program
+    suite tests/lab/run --alone skip --directory "$logs/durations"
+    chaos --at-once 1 "${ci_chaos[@]}"
 }
 
 part_operators() { VIPWARD_DEPTH=4 count cargo_test --test rules operator_actions; }
@@ -499,6 +537,7 @@ part_noise() { VIPWARD_WEEKS=52 count cargo_test --lib weeks_of_noise; }
 
 part_upgrade() {
     prepared tests/lab/run || return 0
+    ! among durations "${parts[@]}" || build_shipped_program
     if VIPWARD_PREVIOUS=${VIPWARD_PREVIOUS:-$(tests/runner/previous-release)}; then
         export VIPWARD_PREVIOUS
         suite tests/lab/run "from the previous release" --directory "$logs/upgrade"
@@ -506,3 +545,16 @@ part_upgrade() {
         check "building the previous release" false
     fi
 }
+
+# --- the searches for new faults, which no gate includes ------------------------------------
+
+# Prints the first seed of a search.
+fresh_seed() {
+    local first=${VIPWARD_FIRST:-$((1000000000 + SRANDOM))}
+    echo "   to repeat this run: VIPWARD_FIRST=$first tests/run $part${seeds:+ --seeds $seeds}" >&2
+    echo "$first"
+}
+
+part_seeds-fresh() { simulate "$(fresh_seed)"; }
+
+part_chaos-fresh() { chaos --first "$(fresh_seed)" --count 100; }

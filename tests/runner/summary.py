@@ -1,6 +1,6 @@
 """Counts the results of tests/run.
 
-    summary.py RECORD             prints one part's line
+    summary.py RECORD             prints one part's line, and exits with 1 unless every test ran and passed
     summary.py --total RECORD...  prints the summary, and exits with 1 if a test failed or none ran
 
 A record is named after its part. It holds the output of the part's test runners, and these lines from tests/run:
@@ -132,7 +132,7 @@ def main(arguments: list[str]) -> int:
     ]
     if "--total" not in arguments:
         print(f"== {parts[0].line()}")
-        return 0
+        return int(bool(parts[0].failed or parts[0].skipped))
     print(*summary(parts), sep="\n")
     return int(any(part.failed for part in parts) or not any(part.passed for part in parts))
 
