@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::task::spawn_blocking;
 use vipward_admin::api::{
     self, CheckFinding, CheckReport, DaemonHandle, EventQuery, EventSource, ExplainDocument,
     FindingSeverity, MetricsSource, StatusContext, StatusDocument,
@@ -17,7 +16,6 @@ use vipward_aws::ec2::Ec2;
 use vipward_cloud::AddressProvider;
 use vipward_config::Config;
 use vipward_core::{CheckEffect, CheckId, NodeId, Status, Timestamp};
-use vipward_discovery::is_private;
 use vipward_host::checks::{FailureReasons, expiry_time};
 use vipward_host::consistency::{ConsistencyChecker, DiffReader};
 use vipward_host::kernel::AnnouncedAddresses;
@@ -31,6 +29,7 @@ use vipward_transport::{self as transport, Stats};
 use super::bridge;
 use super::event_loop::CoreRequest;
 use super::gauges::Gauges;
+use super::host_facts::has_private_configuration;
 use super::host_metrics::HostMetrics;
 use super::journals::Journals;
 use super::lvs_directors::Directors;
@@ -220,9 +219,12 @@ impl AdminHandler {
         let reader = if is_privileged {
             DiffReader::Privileged
         } else {
-            let path = self.config_path.clone();
-            let is_public = spawn_blocking(move || !is_private(&path)).await;
-            DiffReader::Unprivileged { is_own_configuration_public: is_public.unwrap_or(false) }
+            let status = self.status().await;
+            let mut peers = status.iter().flat_map(|status| &status.peers);
+            let is_public_there =
+                peers.any(|peer| peer.node == with && !peer.host_facts.has_private_configuration);
+            let is_public = is_public_there && !has_private_configuration(self).await;
+            DiffReader::Unprivileged { is_own_configuration_public: is_public }
         };
 
         tokio::select! {

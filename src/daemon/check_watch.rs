@@ -10,10 +10,9 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{CheckKind, Config};
-use vipward_core::{AlarmName, CheckId, ClientLimits, Handshakes, Input, NodeId};
-use vipward_discovery::{Balancer, Purpose};
+use vipward_core::{AlarmName, CheckId, Handshakes, Input, NodeId};
 use vipward_host::Context;
-use vipward_host::checks::{Excuse, FailureReasons, client_limits, expiry_warning, targeted_vip};
+use vipward_host::checks::{Excuse, FailureReasons, expiry_warning, targeted_vip};
 use vipward_host::kernel::{ipv6_network_problem, watch_default_routes};
 
 use super::admin_handler::AdminHandler;
@@ -37,6 +36,7 @@ pub(super) fn spawn(context: &Context, handler: &Arc<AdminHandler>, metrics: &Me
     };
     context.spawn(certificates.run());
     context.spawn(super::site_watch::serve_rediscovery(Arc::clone(handler)));
+    context.spawn(super::host_facts::report(Arc::clone(handler), context.inputs.clone()));
     context.spawn(report_handshakes(context.inputs.clone(), survey.clone()));
     context.spawn(watch_results(context.clone(), config.clone(), reasons, survey, metrics.clone()));
     context.spawn(watch_default_routes(context.clone(), config.clone()));
@@ -71,7 +71,7 @@ async fn watch_results(
 ) {
     let mut blind = Alarm::new(AlarmName::CheckBlind, context.inputs.clone());
     let mut alarm = Alarm::new(AlarmName::ServiceCertificate, context.inputs.clone());
-    let (mut reported_expired, mut reported_limits) = (None, ClientLimits::default());
+    let mut reported_expired = None;
     loop {
         sleep(RESULT_INTERVAL).await;
         let config = Arc::clone(&config.borrow());
@@ -95,20 +95,7 @@ async fn watch_results(
             let _ = context.inputs.send(Input::ExpiredCertificates(expired.clone())).await;
             reported_expired = expired;
         }
-
-        let limits = results.balancer().as_deref().map(service_limits).unwrap_or_default();
-        if limits != reported_limits {
-            // This fails only while the daemon is stopping.
-            let _ = context.inputs.send(Input::ClientLimits(limits)).await;
-            reported_limits = limits;
-        }
     }
-}
-
-fn service_limits(balancer: &Balancer) -> ClientLimits {
-    client_limits(
-        balancer.all_listeners().filter(|listener| listener.frontend.purpose == Purpose::Service),
-    )
 }
 
 /// The names of the expired certificates; `None` until the survey is complete, and every HTTPS check has had a run that no

@@ -56,6 +56,7 @@ mod failback;
 mod former_arbiter;
 mod gauges;
 mod heartbeat_thread;
+mod host_facts;
 mod host_metrics;
 mod identity;
 mod inbox;

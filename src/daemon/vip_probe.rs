@@ -14,8 +14,7 @@ use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Config, VipProbe};
 use vipward_core::{
-    AddressId, AlarmName, ClientLimits, GroupId, GroupStatus, Input, NodeId, RoleName, Status,
-    Timestamp,
+    AddressId, AlarmName, GroupId, GroupStatus, Input, NodeId, RoleName, Status, Timestamp,
 };
 use vipward_host::kernel::real_server_vips;
 use vipward_host::lvs::LvsStatus;
@@ -139,7 +138,7 @@ impl VipProbes {
                 );
             }
 
-            tracker.set_master_limits(master_limits(group, status.borrow().as_ref()));
+            tracker.set_master_limiting(is_master_limiting(group, status.borrow().as_ref()));
 
             recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
             if let Some(outage) = tracker.record(sample)
@@ -208,10 +207,10 @@ fn group_status<'a>(probe: &GroupProbe, status: Option<&'a Status>) -> Option<&'
     status?.groups.iter().find(|group| group.group == probe.id)
 }
 
-fn master_limits(probe: &GroupProbe, status: Option<&Status>) -> ClientLimits {
+fn is_master_limiting(probe: &GroupProbe, status: Option<&Status>) -> bool {
     let master = group_status(probe, status).and_then(|group| group.master);
     let mut peers = status.into_iter().flat_map(|status| &status.peers);
-    peers.find(|peer| Some(peer.node) == master).map(|peer| peer.client_limits).unwrap_or_default()
+    peers.any(|peer| Some(peer.node) == master && peer.host_facts.may_limit_probes)
 }
 
 /// Why a request from this node would not show what clients see.

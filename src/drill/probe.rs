@@ -105,10 +105,9 @@ enum ProbeFailure {
 /// Sends one request on a new connection, as a client would. Returns `None` on success.
 async fn probe(client: &HttpClient) -> Option<ProbeFailure> {
     match client.get().await.err()? {
-        HttpError::Status(_)
-        | HttpError::NginxUnavailable
-        | HttpError::Body
-        | HttpError::Certificate(_) => Some(ProbeFailure::Status),
+        HttpError::Status(_) | HttpError::Body | HttpError::Certificate(_) => {
+            Some(ProbeFailure::Status)
+        }
         HttpError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             Some(ProbeFailure::Refused)
         }

@@ -33,24 +33,31 @@ pub(crate) fn limited_checks_warning(
 /// The warning that a limit rejects the checks with these `names`.
 pub(crate) fn rejection_warning(config: &Config, proxy: Proxy, names: &str) -> String {
     format!(
-        "{}'s rate limit for each client rejects check {names}, which then shows only that the process is running; {}",
+        "{}'s rate limit for each client rejects these checks, which count as passed: {names}; {}",
         proxy.name(),
         exemption(config, proxy)
     )
 }
 
 /// The change that exempts the checks and the probes.
-pub(super) fn exemption(config: &Config, proxy: Proxy) -> String {
+fn exemption(config: &Config, proxy: Proxy) -> String {
     let nodes = config.nodes.iter().filter(|node| !node.gone);
     let own: BTreeSet<_> = nodes.flat_map(|node| &node.links).map(|link| link.ip()).collect();
     let own = own.iter().filter(|ip| !ip.is_loopback()).map(|ip| format!(" {ip}"));
     let addresses = format!("127.0.0.1 ::1{}", String::from_iter(own));
 
     let change = match proxy {
-        Proxy::Haproxy => format!("add `unless {{ src {addresses} }}` to each `track-sc` rule"),
-        Proxy::Nginx => format!("give {addresses} an empty key in each `limit_req_zone`"),
+        Proxy::Haproxy => {
+            format!("add `unless {{ src {addresses} }}` to each rule that counts a client")
+        }
+        Proxy::Nginx => {
+            format!(
+                "rename each `limit_req_zone`, and make its key empty for the addresses {addresses}"
+            )
+        }
     };
     format!(
-        "on every load balancer, {change}, and reload it (docs/checks-and-hooks.md#limits-for-each-client)"
+        "on every node, {change}, and reload {} (docs/checks-and-hooks.md#limits-for-each-client)",
+        proxy.name()
     )
 }

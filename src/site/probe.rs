@@ -10,13 +10,11 @@ use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::{Config, Group, VipProbe};
 use vipward_core::{CheckEffect, NodeId};
 use vipward_discovery::{Balancer, Discovery};
-use vipward_host::checks::{client_limits, explains};
 use vipward_host::probe::{Outcome, classify};
 use vipward_manifest::printable;
 use vipward_sys::http::HttpClient;
 
 use super::fit::review_checks;
-use super::limits::exemption;
 use super::{client_address, destinations, local_addresses, monitored};
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
@@ -97,20 +95,23 @@ pub(crate) async fn send(
         .sent_to(address)
         .ok_or_else(|| Failure::Untested(format!("a URL cannot contain {address}")))?;
 
-    let limits = client_limits(balancer.listeners_at(address));
-    match timeout(probe.timeout, HttpClient::new(target).get_status(&[])).await {
+    let client = HttpClient::new(target);
+    let mut response = timeout(probe.timeout, client.get_status(&[])).await;
+
+    // This node may have exceeded a limit that real clients do not.
+    let may_be_limited = !matches!(response, Ok(Ok(_)))
+        && balancer.listeners_at(address).any(|listener| listener.frontend.has_limits());
+    if may_be_limited
+        && let served @ Ok(Ok(_)) =
+            timeout(probe.timeout, client.with_new_source().get_status(&[])).await
+    {
+        response = served;
+    }
+
+    match response {
         Ok(Ok(status)) => Ok(Response { address, status }),
         Ok(Err(error)) if matches!(classify(&error), Outcome::NotSent(_)) => {
             Err(Failure::Untested(printable(&format!("the request cannot be sent: {error}"))))
-        }
-        // This address sends no periodic requests to this listener, so clients may well be rejected too.
-        Ok(Err(error))
-            if error.rejection().is_some_and(|rejection| explains(limits, rejection)) =>
-        {
-            let advice = exemption(config, balancer.proxy);
-            let reason =
-                format!("{error}; if a rate limit has rejected only this node, then {advice}");
-            Err(Failure::Failed(address, printable(&reason)))
         }
         Ok(Err(error)) => Err(Failure::Failed(address, printable(&error.to_string()))),
         Err(_) => Err(Failure::Failed(address, format!("no response within {:?}", probe.timeout))),

@@ -382,15 +382,8 @@ fn check_waits_for_the_first_scan_of_a_restarted_daemon() {
     assert!(checked.stdout.contains("PASSED"), "{checked:?}");
 }
 
-#[test]
-fn diff_shows_an_operator_without_root_nothing_that_may_be_private() {
-    if !rustix::process::geteuid().is_root() {
-        return vipward_test_support::skip("the test requires root");
-    }
-
-    // Given a member of the socket's group, and a command whose output differs,
-    let cluster = compared();
-    site(&cluster.plan, 1, "2");
+/// Runs `diff` on lb-b as a member of the socket's group.
+fn diff_by_operator(cluster: &Cluster) -> String {
     let socket = cluster.socket(1);
     for directory in
         socket.ancestors().skip(1).take_while(|path| path.starts_with(cluster.plan.path("")))
@@ -398,15 +391,50 @@ fn diff_shows_an_operator_without_root_nothing_that_may_be_private() {
         std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o755)).unwrap();
     }
     let program = cluster.plan.path("vipward");
-    std::fs::copy(env!("CARGO_BIN_EXE_vipward"), &program).unwrap();
+    if !program.exists() {
+        std::fs::copy(env!("CARGO_BIN_EXE_vipward"), &program).unwrap();
+    }
 
-    // when that user and root compare the nodes,
-    let by_root = cluster.ask(1, &["diff", "lb-a"]).exits(0).stdout;
     let mut command = std::process::Command::new(program);
     command.args(["diff", "lb-a", "--socket"]).arg(socket).uid(4242).gid(0);
-    let by_operator = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    String::from_utf8(command.output().unwrap().stdout).unwrap()
+}
+
+#[test]
+fn diff_shows_an_operator_without_root_nothing_that_may_be_private() {
+    if !rustix::process::geteuid().is_root() {
+        return vipward_test_support::skip("the test requires root");
+    }
+
+    // Given a command whose output differs, when an operator and root compare the nodes,
+    let cluster = compared();
+    site(&cluster.plan, 1, "2");
+    let by_root = cluster.ask(1, &["diff", "lb-a"]).exits(0).stdout;
+    let by_operator = diff_by_operator(&cluster);
 
     // then only root sees the lines.
     assert!(by_root.contains("-workers 2;"), "{by_root}");
     assert!(by_operator.contains("use sudo") && !by_operator.contains("workers"), "{by_operator}");
+}
+
+#[test]
+fn diff_shows_an_operator_the_settings_only_if_they_are_public_on_both_nodes() {
+    if !rustix::process::geteuid().is_root() {
+        return vipward_test_support::skip("the test requires root");
+    }
+
+    let mut cluster = Cluster::settled();
+    let files = [0, 1].map(|node| cluster.plan.file(node));
+    cluster.kill(1);
+    cluster.plan.config =
+        cluster.plan.config.replace("moves_per_hour = 1000", "moves_per_hour = 987");
+    cluster.start_again(1);
+
+    for file in files {
+        wait_until("the setting is shown", || diff_by_operator(&cluster).contains("987"));
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
+
+        wait_until("the setting is hidden", || diff_by_operator(&cluster).contains("use sudo"));
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
+    }
 }

@@ -113,7 +113,7 @@ impl Standby {
             link: None,
             relies_on_acl: false,
             relies_on_directory: false,
-            is_enclosed: false,
+            is_restricted: false,
         };
         change(&mut facts);
 

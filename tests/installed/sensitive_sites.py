@@ -167,6 +167,29 @@ def later_nginx_limit(site: Site) -> None:
     site.require_failover(sensitive.gets_page)
 
 
+def outage_behind_limit(site: Site) -> None:
+    """Without a backend, each site responds as its limit would."""
+
+    def write(server: str) -> Callable[[Machine], None]:
+        if site.balancer == "haproxy":
+            rules = ["bind :80", "mode tcp", "option tcplog", *sensitive.CONNECTION_LIMIT]
+            return lambda machine: sensitive.write_haproxy(machine, [f"{server} check"], rules, backend_mode="tcp")
+
+        limit = "limit_req_zone $binary_remote_addr zone=clients:1m rate=50r/s; limit_req zone=clients burst=50;\n"
+        error_page = "error_page 502 =503 /error; location /error { empty_gif; }"
+        directives = ["listen 80;", error_page, "location / { proxy_pass http://application; }"]
+        return lambda machine: sensitive.write_nginx(machine, [server], directives, limit)
+
+    site.install(write(backend.ADDRESS), sensitive.gets_page)
+    site.form_cluster(site.initialize())
+    wait("the probe to pass", lambda: site.status(site.machines["witness"])["groups"][0]["probe"]["state"] == "passing")
+
+    for machine in site.balancers:
+        write(f"{ROUTER}:1")(machine)
+        machine.shell(f"systemctl reload {site.balancer}")
+    wait("the outage to page", lambda: any(page["name"] == "vip-unreachable" for page in site.pages()), 60)
+
+
 def many_certificates(options: str, is_limited_at_first: bool, site: Site) -> None:
     """The limit admits the checks and probes, but not a handshake for each certificate."""
     limit = [rule.replace("gt 14", "gt 60") for rule in sensitive.CONNECTION_LIMIT]
@@ -243,6 +266,8 @@ CASES: dict[str, Callable[[Site], None]] = {
     "haproxy+error-limit": partial(later_haproxy_limit, sensitive.ERROR_LIMIT),
     "haproxy+request-limit": partial(later_haproxy_limit, sensitive.REQUEST_LIMIT),
     "nginx+request-limit": later_nginx_limit,
+    "haproxy+outage": outage_behind_limit,
+    "nginx+outage": outage_behind_limit,
     "haproxy+certificates+plain": partial(many_certificates, "", True),
     "haproxy+certificates+health-url": partial(many_certificates, "--health-url http://127.0.0.1/healthz", True),
     "haproxy+certificates+later-limit": partial(many_certificates, "", False),

@@ -152,7 +152,6 @@ impl Balancer {
                 frontend.counts_connections |= known.frontend.counts_connections;
                 frontend.counts_requests |= known.frontend.counts_requests;
                 frontend.limits_clients |= known.frontend.limits_clients;
-                frontend.drops_silently |= known.frontend.drops_silently;
             }
         }
     }

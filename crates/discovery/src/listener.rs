@@ -83,11 +83,15 @@ pub struct Frontend {
     pub counts_requests: bool,
     /// Whether HAProxy may reject a client because of what a stick table has recorded about it.
     pub limits_clients: bool,
-    /// Whether one of HAProxy's rules leaves a client waiting, instead of closing its connection.
-    pub drops_silently: bool,
 }
 
 impl Frontend {
+    /// Whether nginx or HAProxy may treat a client differently because of its earlier requests.
+    #[must_use]
+    pub fn has_limits(&self) -> bool {
+        self.limits_clients || self.counts_requests
+    }
+
     /// The route of a request to `site`, or to the default server. An access rule may still intercept the request.
     #[must_use]
     pub fn route(&self, site: Option<&Site>, path: &str) -> Route {

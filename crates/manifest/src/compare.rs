@@ -289,7 +289,7 @@ mod tests {
             link: None,
             relies_on_acl: false,
             relies_on_directory: false,
-            is_enclosed: false,
+            is_restricted: false,
         };
         let digest = Hash([digest; 32]);
         Entry {

@@ -245,7 +245,7 @@ mod tests {
             link: None,
             relies_on_acl: false,
             relies_on_directory: false,
-            is_enclosed: false,
+            is_restricted: false,
         };
         let changed = [
             FileFacts { content: Hash([2; 32]), ..facts.clone() },

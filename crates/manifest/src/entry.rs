@@ -90,17 +90,17 @@ pub struct FileFacts {
     /// must not expose the file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relies_on_directory: bool,
-    /// Whether other users cannot enter some directory on the way to the file. Unlike `relies_on_directory`, this covers
-    /// the directories above the compared ones, and above a link's target. It is not compared.
+    /// Whether some user cannot read the file. Unlike `relies_on_directory`, this covers groups and ACLs that are denied
+    /// access, and the directories above the compared ones and above a link's target. It is not compared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_enclosed: bool,
+    pub is_restricted: bool,
 }
 
 impl FileFacts {
     /// Whether some users cannot read the file.
     #[must_use]
     pub fn is_private(&self) -> bool {
-        self.is_enclosed || self.is_private_below_root()
+        self.is_restricted || self.is_private_below_root()
     }
 
     /// Like [`Self::is_private`], but considers only the directories that are compared.

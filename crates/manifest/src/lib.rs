@@ -3,6 +3,7 @@
 //! The crate is synchronous, and neither contacts peers nor runs programs. Callers use it from a thread that may
 //! block, supply the output of commands, and transfer entries between nodes.
 
+mod access;
 mod accounts;
 mod applied;
 mod compare;
@@ -29,6 +30,7 @@ mod unified;
 mod walk;
 mod watch;
 
+pub use access::is_restricted;
 pub use accounts::Accounts;
 pub use applied::Load;
 pub use compare::*;

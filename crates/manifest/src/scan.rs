@@ -19,6 +19,7 @@ use self::history::Inherited;
 pub use self::history::{LoadHistory, last_change};
 use self::unmounted::Unmounted;
 use self::versions::Versions;
+use crate::access::{READ, mode_or_acl_denies};
 use crate::accounts::Accounts;
 use crate::applied::{self, BalancerState, Instance, Load, Loaded, PreviousScan};
 use crate::external::ExternalInputs;
@@ -446,7 +447,8 @@ fn facts(content: Hash, meta: &Meta, found: &WalkEntry, accounts: &Accounts) -> 
         link: found.link.as_deref().map(|(target, _)| target.clone()),
         relies_on_acl: meta.mode & 0o004 == 0 && has_acl(&found.path),
         relies_on_directory: meta.mode & 0o004 != 0 && found.is_in_private_directory,
-        is_enclosed: found.is_enclosed,
+        is_restricted: found.is_enclosed
+            || mode_or_acl_denies(found.path.as_ref(), meta.mode, READ),
     }
 }
 

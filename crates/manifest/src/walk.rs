@@ -15,6 +15,7 @@ use rustix::io::Errno;
 use vipward_sys::file::Links;
 use walkdir::{DirEntry, WalkDir};
 
+use crate::access::{ENTER, denies_somebody};
 use crate::patterns::Patterns;
 use crate::stamp::Meta;
 
@@ -196,8 +197,8 @@ impl Walk {
             return *is_closed;
         }
 
-        let is_closed =
-            is_private_directory(directory) || self.is_enclosed(directory, directory.is_symlink());
+        let is_closed = denies_somebody(directory, ENTER)
+            || self.is_enclosed(directory, directory.is_symlink());
         self.closed_directories.insert(directory.to_owned(), is_closed);
         is_closed
     }

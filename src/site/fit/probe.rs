@@ -283,7 +283,7 @@ impl Subject<'_> {
             | Outcome::LocalStatus(_)
             | Outcome::Assumed => {}
             Outcome::BackendsFail => {
-                return self.warn(&disabled_warning(&format!("{request} has failed at a backend")));
+                return self.warn(&disabled_warning(&format!("{request} has failed at a backend (nginx may now avoid it for its `fail_timeout`)")));
             }
             Outcome::Grpc => {
                 return self.warn(&disabled_warning(&format!(

@@ -8,7 +8,7 @@ use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use vipward_discovery::{Listener, Protocol};
 use vipward_manifest::toml_string;
 use vipward_sys::http::{
-    HttpClient, HttpOptions, HttpTarget, INVALID_LENGTH, ProxyProtocol, Trust,
+    HttpClient, HttpError, HttpOptions, HttpTarget, INVALID_LENGTH, ProxyProtocol, Trust,
 };
 
 use crate::blocking::block_on;
@@ -131,9 +131,8 @@ impl Request {
         let sent = block_on(async { tokio::time::timeout(limit, client.get_status(&[])).await });
         match sent.map_err(|error| Failure::Other(error.to_string()))? {
             Ok(Ok(status)) => Ok(status),
-            Ok(Err(error)) => Err(error
-                .status()
-                .map_or_else(|| Failure::Other(error.to_string()), Failure::Status)),
+            Ok(Err(HttpError::Status(status))) => Err(Failure::Status(status)),
+            Ok(Err(error)) => Err(Failure::Other(error.to_string())),
             Err(_) => Err(Failure::Timeout(limit)),
         }
     }

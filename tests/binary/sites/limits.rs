@@ -73,12 +73,83 @@ fn a_new_limit_on_requests_may_deny_the_health_url() {
 }
 
 #[test]
+fn a_new_limit_may_answer_the_health_url_with_a_server_error() {
+    let rules = "http-request track-sc0 src\n http-request deny deny_status 503 if { sc_http_req_cnt(0) gt 1 }";
+    assert_limit_is_tolerated(HEALTH_URL, rules);
+}
+
+fn limited_nginx(limit: &str, location: &str) -> String {
+    format!(
+        "limit_req_zone $binary_remote_addr zone=clients:1m rate=1r/m; server {{ listen 80; {limit} location / {{ {location} }} }}"
+    )
+}
+
+fn assert_nginx_limit_is_tolerated(limit: &str) {
+    on_node(|node| {
+        node.start_nginx(&limited_nginx("", "empty_gif;"));
+        node.configure(&node.init(&format!("{LAN} {HEALTH_URL}")).1);
+
+        node.start_nginx(&limited_nginx(limit, "empty_gif;"));
+        let _daemon = node.start_daemon();
+        node.wait_for_check(Some(LIMITED));
+        assert!(!node.has_failed_a_check());
+    });
+}
+
+#[test]
+fn a_limit_of_nginx_may_reject_the_health_url() {
+    assert_nginx_limit_is_tolerated("limit_req zone=clients;");
+}
+
+#[test]
+fn a_limit_of_nginx_may_delay_the_health_url() {
+    assert_nginx_limit_is_tolerated("limit_req zone=clients burst=50;");
+}
+
+#[test]
+fn a_limit_of_nginx_may_close_the_connection() {
+    assert_nginx_limit_is_tolerated("limit_req zone=clients; limit_req_status 444;");
+}
+
+#[test]
+fn a_limit_does_not_excuse_the_error_page_for_a_lost_backend() {
+    let lost_backend = "proxy_pass http://127.0.0.1:9000; error_page 502 =503 /error.html; } location /error.html { empty_gif;";
+    on_node(|node| {
+        node.start_nginx(&limited_nginx("", "empty_gif;"));
+        node.configure(&node.init(&format!("{LAN} {HEALTH_URL}")).1);
+
+        node.start_nginx(&limited_nginx("limit_req zone=clients burst=500 nodelay;", lost_backend));
+        let _daemon = node.start_daemon();
+        node.wait_for_check(Some("status 503"));
+        wait_until("the check fails", || node.has_failed_a_check());
+    });
+}
+
+#[test]
+fn a_limit_does_not_excuse_a_lost_backend_in_tcp_mode() {
+    on_node(|node| {
+        node.start_haproxy(SITE);
+        node.configure(&node.init(&format!("{LAN} {HEALTH_URL}")).1);
+        let _daemon = node.start_daemon();
+        node.wait_for_check(None);
+
+        let site = format!(
+            "listen web\n mode tcp\n bind :80\n {TABLE}\n {TRACKING}\n retries 0\n server a 127.0.0.1:9000"
+        );
+        node.write("conf/main", &format!("global\n maxconn 100\n{site}\n"));
+        node.shell(&format!("kill -USR2 {}", node.balancer.as_ref().unwrap().id()));
+        wait_until("the check fails", || node.has_failed_a_check());
+        assert!(!node.status().contains(LIMITED));
+    });
+}
+
+#[test]
 fn a_limit_does_not_excuse_a_hung_or_stopped_haproxy() {
     on_node(|node| {
         node.start_haproxy(SITE);
         node.configure(&node.init(LAN).1);
         node.reload_with_rules(
-            "tcp-request connection track-sc0 src\n tcp-request connection silent-drop if { sc_conn_cnt(0) gt 0 }",
+            "tcp-request connection track-sc0 src\n tcp-request connection silent-drop if { sc_conn_cnt(0) gt 1 }",
         );
         let _daemon = node.start_daemon();
         node.wait_for_check(Some(LIMITED));

@@ -57,14 +57,16 @@ def write_nginx(machine: Container, servers: list[str], directives: list[str], l
     machine.write("etc/nginx/sites-available/default", limits + upstream + site)
 
 
-def write_haproxy(machine: Container, servers: list[str], rules: list[str], exemption: str = "") -> None:
+def write_haproxy(
+    machine: Container, servers: list[str], rules: list[str], exemption: str = "", backend_mode: str = "http"
+) -> None:
     """Replaces the proxies in Debian's file."""
     defaults = machine.read("etc/haproxy/haproxy.cfg").partition("frontend shop")[0]
     if "maxconn" not in defaults:
         defaults = defaults.replace("global\n", "global\n\tmaxconn 2000\n", 1)
 
     frontend = [*(rule.replace("@", exemption) for rule in rules), "default_backend application"]
-    application = [f"server s{number} {server}" for number, server in enumerate(servers)]
+    application = [f"mode {backend_mode}", *(f"server s{number} {server}" for number, server in enumerate(servers))]
     proxies = section("frontend shop", frontend) + section("backend application", application)
     machine.write("etc/haproxy/haproxy.cfg", defaults + proxies)
 

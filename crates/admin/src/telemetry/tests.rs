@@ -85,7 +85,7 @@ fn status() -> Status {
             drift_since: Some(Timestamp::from_millis(0)),
             failing: None,
             is_weakened: false,
-            client_limits: vipward_core::ClientLimits::default(),
+            host_facts: vipward_core::HostFacts::default(),
             preflight_ok: Some(true),
             preflight_reason: None,
             alarms: Vec::new(),

@@ -155,7 +155,7 @@ impl Node {
             lease_limit: self.shared.lease_limit(),
             expired_certificates: self.shared.certificates.expired.clone(),
             handshakes: self.shared.reported_handshakes(),
-            client_limits: self.shared.client_limits,
+            host_facts: self.shared.host_facts,
             shared: self.shared.config.shared,
             reference: self.shared.consistency.reference,
             admissions: self.shared.consistency.admissions.clone(),

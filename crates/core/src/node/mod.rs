@@ -155,7 +155,7 @@ impl Node {
             Input::ExpiredCertificates(names) => {
                 self.shared.certificates.set_expired(names.as_deref())
             }
-            Input::ClientLimits(limits) => self.shared.client_limits = limits,
+            Input::HostFacts(facts) => self.shared.host_facts = facts,
             Input::Handshakes(results) => self.shared.certificates.set_handshakes(&results),
             Input::CheckSuspicion { check, suspicion } => {
                 if let Some(check) = self.shared.checks.get_mut(check.index()) {

@@ -269,7 +269,7 @@ fn peer_status(shared: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> Pe
                     || beat.shared == shared.config.shared && shared.is_weakened(it.group, node)
             })
         }),
-        client_limits: beat.map(|beat| beat.client_limits).unwrap_or_default(),
+        host_facts: beat.map(|beat| beat.host_facts).unwrap_or_default(),
         preflight_ok: beat.map(|beat| beat.preflight_ok),
         preflight_reason: beat.and_then(|beat| beat.preflight_reason.clone()),
         alarms: beat.map(|beat| beat.alarms.clone()).unwrap_or_default(),

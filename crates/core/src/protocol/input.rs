@@ -9,12 +9,12 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterBinding, ArbiterOutcome};
 use crate::protocol::assignment::Assignment;
 use crate::protocol::certificate::Handshakes;
-use crate::protocol::client_limits::ClientLimits;
 use crate::protocol::command::Switchover;
 use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
 use crate::protocol::drill::DrillCommand;
 use crate::protocol::history::ChangeHistory;
+use crate::protocol::host_facts::HostFacts;
 use crate::protocol::message::{Answer, Request};
 use crate::protocol::output::Presence;
 use crate::protocol::reference::{Admission, InService, Loads, Reference};
@@ -129,8 +129,8 @@ pub enum Input {
     },
     /// The load balancer's expired certificates, under names that are the same on every node; `None` if they are unknown.
     ExpiredCertificates(Option<Vec<Arc<str>>>),
-    /// The load balancer's limits for each client.
-    ClientLimits(ClientLimits),
+    /// What the peers need to know about this host.
+    HostFacts(HostFacts),
     /// The results of the latest handshakes with the load balancer.
     Handshakes(Handshakes),
     /// A check suspects that the load balancer hangs, or no longer does. A suspicion affects no election, and must be

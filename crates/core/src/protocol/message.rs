@@ -10,10 +10,10 @@ use crate::protocol::arbiter::ArbiterReport;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
 use crate::protocol::certificate::Handshakes;
 use crate::protocol::check_failure::CheckFailure;
-use crate::protocol::client_limits::ClientLimits;
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::comparison::ComparisonReport;
 use crate::protocol::history::{ChangedSide, Revision};
+use crate::protocol::host_facts::HostFacts;
 use crate::protocol::reference::{Admission, Exception, Reference};
 use crate::protocol::types::{
     AssociationId, BootId, Cause, Digest, Elected, GroupId, NameRank, NodeId, Priority, SendNumber,
@@ -99,8 +99,8 @@ pub struct Heartbeat {
     pub expired_certificates: Option<Arc<[Arc<str>]>>,
     /// The sender's bad results, and those that are better than a peer's.
     pub handshakes: Handshakes,
-    /// The limits of the sender's load balancer.
-    pub client_limits: ClientLimits,
+    /// What the sender reports about its host.
+    pub host_facts: HostFacts,
     /// The digest of the vipward settings that all nodes share, including witnesses.
     pub shared: Digest,
     /// The newest reference configuration that the sender knows.

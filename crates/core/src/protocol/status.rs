@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterStatus, WriteBudget};
-use crate::protocol::client_limits::ClientLimits;
 use crate::protocol::config::OnIsolation;
 use crate::protocol::drill::Drill;
 use crate::protocol::event::{CheckState, OwnershipName, RoleName};
 use crate::protocol::history::ChangedSide;
+use crate::protocol::host_facts::HostFacts;
 use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Presence;
 use crate::protocol::reference::Reference;
@@ -233,8 +233,8 @@ pub struct PeerStatus {
     pub failing: Option<Arc<str>>,
     /// Whether a weighted check of the reachable peer is failing or has not passed yet.
     pub is_weakened: bool,
-    /// The limits of the reachable peer's load balancer.
-    pub client_limits: ClientLimits,
+    /// What the reachable peer reports about its host.
+    pub host_facts: HostFacts,
     /// Whether the peer's last preflight passed, while it is reachable.
     pub preflight_ok: Option<bool>,
     /// A short reason, if the preflight failed.

@@ -427,7 +427,7 @@ impl Rig {
             lacks_arbiter: false,
             lease_limit: None,
             expired_certificates: None,
-            client_limits: vipward_core::ClientLimits::default(),
+            host_facts: vipward_core::HostFacts::default(),
             handshakes: [].into(),
             shared: beat.shared,
             reference: self.reference,

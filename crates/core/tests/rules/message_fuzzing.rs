@@ -171,7 +171,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 lease_limit: rng.reference().map(|_| rng.d()),
                 handshakes: [("site".into(), vipward_core::CertificateState::Wrong)].into(),
                 expired_certificates: rng.b().then(|| ["site.crt".into()].into()),
-                client_limits: vipward_core::ClientLimits::default(),
+                host_facts: vipward_core::HostFacts::default(),
                 shared: rng.digest(),
                 reference: rng.reference(),
                 admissions: rng.admissions(),

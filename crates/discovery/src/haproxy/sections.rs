@@ -52,7 +52,6 @@ struct Section {
     tracks_requests: bool,
     /// Whether a rule reads a client's counters, which a different section may track.
     reads_counters: bool,
-    drops_silently: bool,
     has_status_page: bool,
     has_default_backend: bool,
     has_backend_rules: bool,
@@ -110,10 +109,9 @@ impl Sections {
                 frontend.counts_connections = self.has_counters && section.tracks_connections;
                 frontend.counts_requests = self.has_counters && section.tracks_requests;
 
-                let rules = || self.with_backends(section);
-                frontend.limits_clients =
-                    rules().any(|section| section.tracks_requests || section.reads_counters);
-                frontend.drops_silently = rules().any(|section| section.drops_silently);
+                frontend.limits_clients = self
+                    .with_backends(section)
+                    .any(|section| section.tracks_requests || section.reads_counters);
                 listeners.push(bind);
             }
         }
@@ -166,8 +164,6 @@ impl Section {
             ["http-request", action, ..] if action.starts_with("track-sc") => {
                 self.tracks_requests = true
             }
-            ["tcp-request", _, "silent-drop", ..]
-            | ["http-request", "silent-drop" | "tarpit", ..] => self.drops_silently = true,
             ["stats" | "monitor-uri", ..]
             | ["http-request", "use-service", "prometheus-exporter", ..] => {
                 self.has_status_page = true

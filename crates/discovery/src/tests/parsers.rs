@@ -120,25 +120,16 @@ fn the_ports_of_limited_http_backends_are_found() {
 
 #[test]
 fn a_frontend_limits_clients_by_its_own_rules_or_those_of_a_backend() {
-    for (rules, limits_clients, drops_silently) in [
-        ("http-request deny if { src 192.0.2.1 } { src_port 1 }", false, false),
-        ("tcp-request connection track-sc0 src", true, false),
-        ("tcp-request content silent-drop if { src_get_gpc0(abuse) gt 0 }", true, true),
-        (
-            "default_backend b\nbackend b\n http-request track-sc1 src\n http-request tarpit",
-            true,
-            true,
-        ),
-        ("frontend other\n http-request track-sc1 src", false, false),
+    for (rules, limits_clients) in [
+        ("http-request deny if { src 192.0.2.1 } { src_port 1 }", false),
+        ("tcp-request connection track-sc0 src", true),
+        ("tcp-request content silent-drop if { src_get_gpc0(abuse) gt 0 }", true),
+        ("default_backend b\nbackend b\n http-request track-sc1 src\n http-request tarpit", true),
+        ("frontend other\n http-request track-sc1 src", false),
     ] {
         let found = Tree::new(&[("main", &format!("frontend web\n bind :80\n {rules}"))])
             .read_haproxy("main");
-        let frontend = &found.declared[0].frontend;
-        assert_eq!(
-            (frontend.limits_clients, frontend.drops_silently),
-            (limits_clients, drops_silently),
-            "{rules}"
-        );
+        assert_eq!(found.declared[0].frontend.limits_clients, limits_clients, "{rules}");
     }
 }
 

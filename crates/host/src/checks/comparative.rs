@@ -23,7 +23,7 @@ use crate::pacing::Pacing;
 const TOO_MANY_REQUESTS: u16 = 429;
 const SERVICE_UNAVAILABLE: u16 = 503;
 /// The statuses of rate limits and maintenance pages. They never pass, because they do not show that a backend is reachable.
-const DELIBERATE_STATUSES: &[u16] = &[TOO_MANY_REQUESTS, SERVICE_UNAVAILABLE];
+pub(super) const DELIBERATE_STATUSES: &[u16] = &[TOO_MANY_REQUESTS, SERVICE_UNAVAILABLE];
 
 /// A comparative HTTP check.
 pub(super) struct SiteCheck {
@@ -132,8 +132,8 @@ fn outcome(
         {
             RunOutcome::Unavailable
         }
-        Err(CheckError::Http(error))
-            if error.status().is_some_and(|status| DELIBERATE_STATUSES.contains(&status)) =>
+        Err(CheckError::Http(HttpError::Status(status)))
+            if DELIBERATE_STATUSES.contains(status) =>
         {
             RunOutcome::Inconclusive
         }
@@ -155,7 +155,6 @@ mod tests {
             (HttpError::Status(502), Failed, Failed),
             (HttpError::Status(504), Failed, Failed),
             (HttpError::Status(503), Inconclusive, Unavailable),
-            (HttpError::NginxUnavailable, Inconclusive, Inconclusive),
             (HttpError::Status(429), Inconclusive, Inconclusive),
             (HttpError::Io(Errno::CONNREFUSED.into()), Failed, Failed),
             (HttpError::Io(Errno::MFILE.into()), Inconclusive, Inconclusive),

@@ -1,7 +1,7 @@
 //! Recognizes a run that the load balancer has rejected because of a limit for each client.
 //!
-//! Checks connect every second, so they can exceed a limit that no real client does. Only a running process can reject
-//! a connection that the kernel has accepted, and the other nodes have the same limit, so such a run is not a failure.
+//! Checks connect every second, so they can exceed a limit that no real client does. The other nodes have the same limit,
+//! so such a run is not a failure. A lost backend can cause the same errors, but it also affects a new client.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,41 +10,26 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use vipward_config::Check;
-use vipward_core::ClientLimits;
-use vipward_discovery::{Balancer, Listener};
-use vipward_sys::http::{Rejection, is_closed_by_peer};
+use vipward_config::{Check, CheckKind};
+use vipward_core::CheckEffect;
+use vipward_discovery::{Balancer, Frontend, Protocol};
+use vipward_sys::http::{HttpClient, is_closed_by_peer};
 use vipward_sys::tcp_table;
 
 use super::balancer::{OBSERVATION_TIMEOUT, loopback_target};
+use super::comparative::DELIBERATE_STATUSES;
+use super::handshake_turns::takes_turns;
 use super::{CheckError, FailureReasons};
 
 /// How long a rejected run waits for a current description of the load balancer.
 const REDISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The limits of `listeners` together.
-pub fn client_limits<'a>(listeners: impl Iterator<Item = &'a Listener>) -> ClientLimits {
-    let mut limits = ClientLimits::default();
-    for Listener { frontend, .. } in listeners {
-        limits.may_throttle |= frontend.limits_clients || frontend.counts_requests;
-        limits.may_deny |= frontend.limits_clients;
-    }
-    limits
-}
-
-/// Whether one of the `limits` may have caused the `rejection`.
-#[must_use]
-pub fn explains(limits: ClientLimits, rejection: Rejection) -> bool {
-    match rejection {
-        Rejection::Throttled => limits.may_throttle,
-        Rejection::Denied => limits.may_deny,
-    }
-}
-
 /// A result that a limit can cause.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Symptom {
-    Rejection(Rejection),
+    /// The connection was closed, or the request was denied.
+    Rejection,
+    ServerError,
     Silence,
 }
 
@@ -53,24 +38,27 @@ impl Symptom {
     fn of(check: &Check, result: &Result<(), CheckError>) -> Option<(Self, SocketAddr)> {
         let error = result.as_ref().err()?;
         let symptom = if let CheckError::Http(error) = error {
-            error.rejection().map(Self::Rejection)
+            let symptom = if error.is_rejection() { Self::Rejection } else { Self::ServerError };
+            error.may_be_limit().then_some(symptom)
         } else if let CheckError::Io(error) = error {
-            is_closed_by_peer(error).then_some(Self::Rejection(Rejection::Denied))
+            is_closed_by_peer(error).then_some(Self::Rejection)
         } else {
             matches!(error, CheckError::Timeout(_)).then_some(Self::Silence)
         };
         symptom.zip(loopback_target(&check.kind))
     }
 
-    fn is_explained_by(self, balancer: &Balancer, address: SocketAddr) -> bool {
-        let mut listeners = balancer.listeners_at(address);
-        match self {
-            Self::Rejection(rejection) => explains(client_limits(listeners), rejection),
-            Self::Silence => listeners.any(|Listener { frontend, .. }| {
-                frontend.limits_clients && frontend.drops_silently
-            }),
-        }
+    /// Whether only a rule of the `frontend` can have caused it. In TCP mode, HAProxy also closes a connection for which
+    /// it has no backend, but only a check that sends a request notices that.
+    fn is_deliberate(self, check: &Check, frontend: &Frontend) -> bool {
+        let sends_request = matches!(check.kind, CheckKind::Http { .. });
+        let may_lack_backend = sends_request && frontend.protocol != Protocol::Http;
+        self == Self::Rejection && frontend.limits_clients && !may_lack_backend
     }
+}
+
+fn has_limits(balancer: &Balancer, address: SocketAddr) -> bool {
+    balancer.listeners_at(address).any(|listener| listener.frontend.has_limits())
 }
 
 /// Replaces the error of a run with [`CheckError::Limited`] if a limit of the `balancer` explains it.
@@ -82,13 +70,28 @@ pub(super) async fn review(
     let Some(((symptom, address), balancer)) = Symptom::of(check, &result).zip(balancer) else {
         return result;
     };
-
-    if symptom.is_explained_by(&balancer, address) && is_accepting(balancer, address, symptom).await
+    if !has_limits(&balancer, address)
+        || !is_accepting(Arc::clone(&balancer), address, symptom).await
     {
+        return result;
+    }
+
+    let is_deliberate = balancer
+        .listeners_at(address)
+        .any(|listener| symptom.is_deliberate(check, &listener.frontend));
+    if is_deliberate || !takes_turns(check, &balancer) && passes_for_new_client(check).await {
         Err(CheckError::Limited)
     } else {
         result
     }
+}
+
+async fn passes_for_new_client(check: &Check) -> bool {
+    let CheckKind::Http { url } = &check.kind else { return false };
+    let rejected = if check.effect == CheckEffect::Comparative { DELIBERATE_STATUSES } else { &[] };
+
+    let client = HttpClient::new(url.clone()).with_new_source();
+    matches!(timeout(check.timeout, client.get_status(rejected)).await, Ok(Ok(_)))
 }
 
 /// Reviews the results of one check, whose runs may overlap.
@@ -111,9 +114,8 @@ impl LimitReview {
         let Some((symptom, address)) = found else { return result };
 
         // A reload may just have added the limit. The detection of a hang must not wait for that answer.
-        let is_explained =
-            reasons.balancer().is_some_and(|balancer| symptom.is_explained_by(&balancer, address));
-        if is_first && !is_explained {
+        let is_known = reasons.balancer().is_some_and(|balancer| has_limits(&balancer, address));
+        if is_first && !is_known {
             let limit =
                 if symptom == Symptom::Silence { Duration::ZERO } else { REDISCOVERY_TIMEOUT };
             reasons.rediscovery().request(limit).await;

@@ -32,7 +32,6 @@ pub use expiry::{expiry_time, expiry_warning};
 use handshake_turns::is_certificate_check;
 pub use handshake_turns::{HandshakeTurns, TURN_INTERVAL, TurnTaker, takes_turns};
 use limits::LimitReview;
-pub use limits::{client_limits, explains};
 use process::ProcessCheck;
 use reasons::CurrentExcuse;
 pub use reasons::{Excuse, FailureReasons, LastRun};

@@ -28,7 +28,7 @@ pub enum DiffReader {
     Privileged,
     /// Any other user of the admin socket.
     Unprivileged {
-        /// Whether every user can read `vipward.toml`.
+        /// Whether every user can read `vipward.toml` on both nodes.
         is_own_configuration_public: bool,
     },
 }

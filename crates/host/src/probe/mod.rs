@@ -14,7 +14,7 @@ pub use tracker::{Outage, ProbeState, Tracker};
 use vipward_config::VipProbe;
 use vipward_core::Timestamp;
 use vipward_sys::clock;
-use vipward_sys::http::{HttpClient, HttpError, HttpTarget, Rejection, resolve};
+use vipward_sys::http::{HttpClient, HttpError, HttpTarget, resolve};
 use vipward_sys::netlink::Netlink;
 
 use crate::pacing::Pacing;
@@ -30,7 +30,7 @@ pub enum Outcome {
     /// The request was refused, or the response was wrong.
     Failed(String),
     /// The load balancer has turned the request away, as it does with a client that exceeds a limit.
-    Rejected(Rejection, String),
+    Rejected(String),
     /// Nothing responded. A firewall in front of this node would have the same effect.
     Unanswered(String),
     /// This node could not send the request, because of a local problem such as DNS.
@@ -156,11 +156,8 @@ pub fn classify(error: &HttpError) -> Outcome {
     ];
 
     let reason = error.to_string();
-    if let Some(rejection) = error.rejection() {
-        return Outcome::Rejected(rejection, reason);
-    }
-
     match error {
+        _ if error.may_be_limit() => Outcome::Rejected(reason),
         HttpError::Resolve(_) | HttpError::Trust(_) => Outcome::NotSent(reason),
         HttpError::Io(io) if Errno::from_io_error(io).is_some_and(|it| LOCAL.contains(&it)) => {
             Outcome::NotSent(reason)
@@ -171,7 +168,6 @@ pub fn classify(error: &HttpError) -> Outcome {
             Outcome::Unanswered(reason)
         }
         HttpError::Status(_)
-        | HttpError::NginxUnavailable
         | HttpError::Body
         | HttpError::Protocol(_)
         | HttpError::Certificate(_)

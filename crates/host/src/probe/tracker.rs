@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use vipward_core::Timestamp;
 use vipward_core::bridge::MOVE_PERIOD;
-use vipward_core::{ClientLimits, Timestamp};
 
 use super::{Outcome, Sample};
-use crate::checks::explains;
 
 /// How long a node may be unable to probe because it would answer itself. A former master keeps a VIP for a while.
 const MAX_LOCAL_PERIOD: Duration = Duration::from_secs(300);
@@ -45,8 +44,8 @@ pub struct Tracker {
     /// When the last successful request started, unless the probe has been interrupted since.
     served_at: Option<Timestamp>,
     failures: Option<Failures>,
-    /// A rejection that they explain may concern only this node.
-    master_limits: ClientLimits,
+    /// Whether a rejection probably concerns only this node.
+    is_master_limiting: bool,
     /// The first and the last of the consecutive requests that were inconclusive because of this node.
     unanswered: Option<(Timestamp, Timestamp)>,
     /// The first and the last of the consecutive requests that this node would have answered itself.
@@ -75,7 +74,7 @@ impl Tracker {
             had_vip_until: None,
             served_at: None,
             failures: None,
-            master_limits: ClientLimits::default(),
+            is_master_limiting: false,
             unanswered: None,
             local: None,
         }
@@ -110,9 +109,9 @@ impl Tracker {
         self.has_path &= !is_master;
     }
 
-    /// Records the limits for each client that the master's load balancer has.
-    pub fn set_master_limits(&mut self, limits: ClientLimits) {
-        self.master_limits = limits;
+    /// Records whether the master has limits for each client, and serves a new client.
+    pub fn set_master_limiting(&mut self, is_limiting: bool) {
+        self.is_master_limiting = is_limiting;
     }
 
     /// Records the next request. Returns the outage that it ends, if the probe saw both ends of it.
@@ -122,7 +121,7 @@ impl Tracker {
         self.local = matches!(outcome, Outcome::Local(_)).then_some((first_local, sent));
 
         let has_response =
-            matches!(outcome, Outcome::Served | Outcome::Failed(_) | Outcome::Rejected(..));
+            matches!(outcome, Outcome::Served | Outcome::Failed(_) | Outcome::Rejected(_));
         self.has_path |= has_response && self.had_vip_until.is_none_or(|until| sent > until);
 
         match outcome {
@@ -140,16 +139,16 @@ impl Tracker {
                     format!("this node has never reached the VIP in its current role ({reason})");
                 self.inconclusive((first_unanswered, sent), reason);
             }
-            Outcome::Rejected(rejection, reason) if explains(self.master_limits, rejection) => {
+            Outcome::Rejected(reason) if self.is_master_limiting => {
                 let reason = format!(
                     "the master's limit for each client may have rejected the request ({reason}); exempt this node's address \
                      (docs/checks-and-hooks.md#limits-for-each-client)"
                 );
                 self.inconclusive((first_unanswered, sent), reason);
             }
-            Outcome::Failed(reason)
-            | Outcome::Rejected(_, reason)
-            | Outcome::Unanswered(reason) => self.fail(sent, reason),
+            Outcome::Failed(reason) | Outcome::Rejected(reason) | Outcome::Unanswered(reason) => {
+                self.fail(sent, reason)
+            }
             Outcome::NotSent(reason) => self.inconclusive((first_unanswered, sent), reason),
             Outcome::Skipped(reason) | Outcome::Local(reason) => {
                 (self.state, self.served_at, self.failures) =
@@ -226,25 +225,20 @@ mod tests {
 
     #[test]
     fn a_rejection_is_an_outage_unless_a_limit_of_the_master_explains_it() {
-        use vipward_sys::http::Rejection::{Denied, Throttled};
-
-        for (may_throttle, may_deny, rejection, is_outage) in [
-            (false, false, Throttled, true),
-            (false, false, Denied, true),
-            (true, false, Throttled, false),
-            (true, false, Denied, true),
-            (true, true, Denied, false),
-        ] {
+        for is_limiting in [false, true] {
             let (mut tracker, _) = track("+");
-            tracker.set_master_limits(ClientLimits { may_throttle, may_deny });
+            tracker.set_master_limiting(is_limiting);
             for second in 1..=4 {
                 let sent = Timestamp::from_nanos(second * 1_000_000_000);
-                let outcome = Outcome::Rejected(rejection, "rejected".into());
-                tracker.record(Sample { sent, ended: sent, outcome });
+                tracker.record(Sample {
+                    sent,
+                    ended: sent,
+                    outcome: Outcome::Rejected("reset".into()),
+                });
             }
 
-            assert_eq!(tracker.alarm().is_some(), is_outage);
-            assert_eq!(tracker.is_unanswered(), !is_outage);
+            assert_eq!(tracker.alarm().is_some(), !is_limiting);
+            assert_eq!(tracker.is_unanswered(), is_limiting);
         }
     }
 

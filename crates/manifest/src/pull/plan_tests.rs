@@ -29,7 +29,7 @@ fn entry(change: impl FnOnce(&mut Entry)) -> Option<Entry> {
         link: None,
         relies_on_acl: false,
         relies_on_directory: false,
-        is_enclosed: false,
+        is_restricted: false,
     };
     let mut entry = Entry {
         digest: file.digest(),

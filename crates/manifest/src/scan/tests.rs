@@ -532,6 +532,38 @@ fn the_loadable_digest_covers_the_files_but_not_the_shared_settings() {
 }
 
 #[test]
+fn a_file_is_private_if_its_group_or_an_acl_entry_is_denied_access() {
+    let names = ["public", "granted", "group", "denied", "closed/file", "listed/file"];
+    let paths = names.map(|name| format!("conf/{name}"));
+    let mut tree = Tree::new(&paths.each_ref().map(|path| (path.as_str(), "")));
+    tree.wanted.files = vec![format!("{}/**/*", tree.path("conf").display())];
+
+    for (name, mode) in [("", 0o755), ("conf/group", 0o604), ("conf/closed", 0o705)] {
+        fs::set_permissions(tree.path(name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    for (name, everybody, named) in
+        [("conf/granted", 4, 4), ("conf/denied", 4, 0), ("conf/listed", 5, 4)]
+    {
+        // The entries are for the owner, user 7, the group, the mask and the others.
+        let entries = [(1, 7), (2, named), (4, everybody), (16, everybody), (32, everybody)];
+        let entries = entries.map(|(tag, granted)| [tag, 0, granted, 0, 7, 0, 0, 0]).concat();
+        let acl = [&[2, 0, 0, 0], &entries[..]].concat();
+        rustix::fs::setxattr(
+            tree.path(name),
+            "system.posix_acl_access",
+            &acl,
+            rustix::fs::XattrFlags::empty(),
+        )
+        .unwrap();
+    }
+
+    for (index, path) in paths.iter().enumerate() {
+        assert_eq!(tree.entry(path).file.unwrap().is_private(), index >= 2, "{path}");
+        assert_eq!(crate::is_restricted(&tree.path(path)), index >= 2, "{path}");
+    }
+}
+
+#[test]
 fn a_file_is_private_if_any_directory_on_the_way_to_it_is() {
     let mut tree = Tree::new(&[("conf/public", ""), ("conf/inner/file", ""), ("outer/file", "")]);
     tree.wanted.files = vec![format!("{}/**/*", tree.path("conf").display())];

@@ -5,12 +5,13 @@
 //! requests.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::sleep;
 
 /// The head start of each address of a server that may be far away.
@@ -42,6 +43,26 @@ pub async fn connect_any(addresses: &[SocketAddr], head_start: Duration) -> io::
             () = sleep(head_start), if has_more => {}
         }
     }
+}
+
+/// Cycles through 128 addresses, which bounds the entries in a server's table of clients. They are far apart, because a
+/// limit may apply to a whole subnet.
+pub(super) fn next_loopback_source() -> Ipv4Addr {
+    static TURN: AtomicU8 = AtomicU8::new(0);
+    Ipv4Addr::new(127, 1 + TURN.fetch_add(1, Ordering::Relaxed) % 128, 0, 1)
+}
+
+/// Connects to the first IPv4 address.
+pub(super) async fn connect_from(
+    source: Ipv4Addr,
+    addresses: &[SocketAddr],
+) -> io::Result<TcpStream> {
+    let address = addresses.iter().find(|address| address.is_ipv4());
+    let address = address.ok_or_else(|| io::Error::other("the host has no IPv4 address"))?;
+
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((source, 0).into())?;
+    socket.connect(*address).await
 }
 
 #[cfg(test)]

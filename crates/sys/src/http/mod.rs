@@ -13,14 +13,13 @@ mod tls;
 use std::error::Error as _;
 use std::future::pending;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use bytes::Bytes;
 pub use connect::{API_HEAD_START, connect_any};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper::ext::ReasonPhrase;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -42,9 +41,6 @@ pub enum HttpError {
     /// The server responded with an unexpected status.
     #[error("status {0}")]
     Status(u16),
-    /// Status 503 that nginx has generated, which is the default of its rate limits.
-    #[error("status 503")]
-    NginxUnavailable,
     /// The response body lacks the expected text.
     #[error("the response body does not contain the expected text")]
     Body,
@@ -68,31 +64,13 @@ pub enum HttpError {
     Io(#[from] io::Error),
 }
 
-/// How a server has turned a client away after it had accepted the connection, as a limit for each client does.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Rejection {
-    /// With status 429, or with nginx's own status 503.
-    Throttled,
-    /// With status 403, or by closing the connection.
-    Denied,
-}
-
 impl HttpError {
-    /// The status of the response, if that was the problem.
+    /// Whether the server has accepted the connection, and then turned the client away: with status 403 or 429, or by
+    /// closing the connection.
     #[must_use]
-    pub fn status(&self) -> Option<u16> {
-        if let Self::Status(status) = self {
-            return Some(*status);
-        }
-        matches!(self, Self::NginxUnavailable).then_some(StatusCode::SERVICE_UNAVAILABLE.as_u16())
-    }
-
-    /// Returns `None` for an error that no limit causes.
-    #[must_use]
-    pub fn rejection(&self) -> Option<Rejection> {
-        let is_denied = match self {
-            Self::Status(429) | Self::NginxUnavailable => return Some(Rejection::Throttled),
-            Self::Status(status) => *status == 403,
+    pub fn is_rejection(&self) -> bool {
+        match self {
+            Self::Status(status) => [403, 429].contains(status),
             Self::Io(error) => is_closed_by_peer(error),
             Self::Protocol(error) => {
                 let cause = error.source().and_then(|cause| cause.downcast_ref());
@@ -105,19 +83,14 @@ impl HttpError {
             | Self::Tls(_)
             | Self::Trust(_)
             | Self::Resolve(_) => false,
-        };
-        is_denied.then_some(Rejection::Denied)
+        }
     }
 
-    fn of_status<B>(response: &Response<B>) -> Self {
-        let phrase = response.extensions().get::<ReasonPhrase>();
-        let is_from_nginx = phrase.is_some_and(|phrase| phrase.as_bytes() == NGINX_UNAVAILABLE);
-
-        if is_from_nginx && response.status() == StatusCode::SERVICE_UNAVAILABLE {
-            Self::NginxUnavailable
-        } else {
-            Self::Status(response.status().as_u16())
-        }
+    /// Whether a limit for each client can cause the error. 503 is the default of nginx's limits, and 500 that of
+    /// HAProxy's tarpit.
+    #[must_use]
+    pub fn may_be_limit(&self) -> bool {
+        self.is_rejection() || matches!(self, Self::Status(500 | 503))
     }
 }
 
@@ -128,8 +101,6 @@ pub fn is_closed_by_peer(error: &io::Error) -> bool {
     [ConnectionReset, BrokenPipe, NotConnected, UnexpectedEof].contains(&error.kind())
 }
 
-/// The reason phrase of nginx's own status 503. For a backend's response, nginx forwards the backend's phrase.
-const NGINX_UNAVAILABLE: &[u8] = b"Service Temporarily Unavailable";
 /// The maximum size of a response's status line and headers.
 const MAX_HEAD_BYTES: usize = 64 << 10;
 /// How much of a response body is searched for the expected text.
@@ -169,6 +140,8 @@ pub struct HttpClient {
     tls: tls::TlsState,
     resolve_timeout: Duration,
     connect_timeout: Duration,
+    /// The local address, if the kernel must not choose it.
+    source: Option<Ipv4Addr>,
 }
 
 impl HttpClient {
@@ -180,6 +153,7 @@ impl HttpClient {
             tls: tls::TlsState::default(),
             resolve_timeout: Duration::MAX,
             connect_timeout: Duration::MAX,
+            source: None,
         }
     }
 
@@ -201,6 +175,13 @@ impl HttpClient {
     #[must_use]
     pub fn with_connect_timeout(self, connect_timeout: Duration) -> Self {
         Self { connect_timeout, ..self }
+    }
+
+    /// Connects from an address that a server on this host has not seen for a long time, so that no limit for each
+    /// client applies to it yet. The server must have an IPv4 address.
+    #[must_use]
+    pub fn with_new_source(self) -> Self {
+        Self { source: Some(connect::next_loopback_source()), ..self }
     }
 
     /// The validity of the last certificate that the server presented, whether or not it was accepted.
@@ -227,7 +208,7 @@ impl HttpClient {
         self.exchange(None, |response| async move {
             let status = response.status().as_u16();
             if rejected.contains(&status) || !self.target.accepts(status) {
-                return Err(HttpError::of_status(&response));
+                return Err(HttpError::Status(status));
             }
 
             if let Some(text) = &self.target.options.body {
@@ -326,7 +307,10 @@ async fn connect(client: &HttpClient) -> Result<Box<dyn Stream>, HttpError> {
             let addresses = addresses.map_err(HttpError::Resolve)?;
 
             let limit = client.connect_timeout;
-            let connected = timeout(limit, connect_any(&addresses, connect::HEAD_START)).await;
+            let connected = match client.source {
+                Some(source) => timeout(limit, connect::connect_from(source, &addresses)).await,
+                None => timeout(limit, connect_any(&addresses, connect::HEAD_START)).await,
+            };
             let stream = connected.map_err(|_| {
                 io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}"))
             })??;

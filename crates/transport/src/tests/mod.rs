@@ -161,7 +161,7 @@ fn heartbeat(send: u64) -> Request {
         lacks_arbiter: false,
         lease_limit: None,
         expired_certificates: None,
-        client_limits: vipward_core::ClientLimits::default(),
+        host_facts: vipward_core::HostFacts::default(),
         handshakes: [].into(),
         shared: Digest([7; 32]),
         reference: None,

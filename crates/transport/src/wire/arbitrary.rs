@@ -250,9 +250,9 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                         .map(|name| (name.clone(), vipward_core::CertificateState::Wrong))
                         .collect(),
                     expired_certificates: preflight_reason.clone().map(|name| [name].into()),
-                    client_limits: vipward_core::ClientLimits {
-                        may_throttle: preflight_reason.is_some(),
-                        may_deny: preflight_reason.is_none(),
+                    host_facts: vipward_core::HostFacts {
+                        may_limit_probes: preflight_reason.is_some(),
+                        has_private_configuration: preflight_reason.is_none(),
                     },
                     shared,
                     reference,

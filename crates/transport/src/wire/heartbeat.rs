@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    AlarmSummary, ArbiterReport, AssociationId, ChangedSide, ClientLimits, DirectorBeat, Elected,
-    GroupBeat, GroupBeatAnswer, Heartbeat, HeartbeatAnswer, LvsReport, MasterLease, Membership,
+    AlarmSummary, ArbiterReport, AssociationId, ChangedSide, DirectorBeat, Elected, GroupBeat,
+    GroupBeatAnswer, Heartbeat, HeartbeatAnswer, HostFacts, LvsReport, MasterLease, Membership,
     Promised, Renewal, RestartReservation, Revision, SendNumber, Severity, Timestamp, VipReport,
     VipSet, Voters,
 };
@@ -74,12 +74,12 @@ pub(super) struct WireHeartbeat<'a> {
     /// The state of the certificate for each server name on which the nodes may differ.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     handshakes: BTreeMap<String, String>,
-    /// Whether the sender's load balancer may answer a client with the status of a rate limit.
+    /// Whether a probe that the sender's load balancer turns away has probably exceeded a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    throttles_clients: bool,
-    /// Whether it may deny a client's request, or close its connection, because of a limit.
+    may_limit_probes: bool,
+    /// Whether some users cannot read the sender's `vipward.toml`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    denies_clients: bool,
+    has_private_configuration: bool,
     /// The digest of the settings that all nodes share, including vote-only witnesses; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
@@ -340,8 +340,8 @@ impl<'a> WireHeartbeat<'a> {
                 .as_ref()
                 .map(|names| names.iter().map(ToString::to_string).collect()),
             handshakes: handshakes::encode(&beat.handshakes),
-            throttles_clients: beat.client_limits.may_throttle,
-            denies_clients: beat.client_limits.may_deny,
+            may_limit_probes: beat.host_facts.may_limit_probes,
+            has_private_configuration: beat.host_facts.has_private_configuration,
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
             reference: beat.reference.map(WireReference::encode),
             admissions: WireAdmission::encode_all(&beat.admissions, names)?,
@@ -393,9 +393,9 @@ impl<'a> WireHeartbeat<'a> {
                 names.iter().take(MAX_CERTIFICATES).map(|name| sanitize_text(name)).collect()
             }),
             handshakes: handshakes::decode(&self.handshakes),
-            client_limits: ClientLimits {
-                may_throttle: self.throttles_clients,
-                may_deny: self.denies_clients,
+            host_facts: HostFacts {
+                may_limit_probes: self.may_limit_probes,
+                has_private_configuration: self.has_private_configuration,
             },
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
             reference: self.reference.map(WireReference::decode).transpose()?,

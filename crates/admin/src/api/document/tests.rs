@@ -87,7 +87,7 @@ pub(in crate::api) fn status() -> Status {
                 drift_since: None,
                 failing: Some("nginx (status 503)".into()),
                 is_weakened: false,
-                client_limits: vipward_core::ClientLimits::default(),
+                host_facts: vipward_core::HostFacts::default(),
                 preflight_ok: Some(false),
                 preflight_reason: Some("no credentials".into()),
                 alarms: vec![vipward_core::AlarmSummary {
@@ -110,7 +110,7 @@ pub(in crate::api) fn status() -> Status {
                 drift_since: None,
                 failing: None,
                 is_weakened: false,
-                client_limits: vipward_core::ClientLimits::default(),
+                host_facts: vipward_core::HostFacts::default(),
                 preflight_ok: None,
                 preflight_reason: None,
                 alarms: Vec::new(),

@@ -1,0 +1,70 @@
+//! Determines the [`HostFacts`] that this node's heartbeats carry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::{mpsc, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use vipward_core::{HostFacts, Input};
+use vipward_discovery::Purpose;
+use vipward_manifest::is_restricted;
+
+use super::admin_handler::AdminHandler;
+use crate::site;
+
+const PERMISSION_INTERVAL: Duration = Duration::from_secs(1);
+/// Well below the default `probe.alarm_after`, so that a new limit is known before a peer pages.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Runs until the task is cancelled. A slow request must not delay the other fact.
+pub(super) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Input>) {
+    let (limiting, is_limiting) = watch::channel(false);
+    let test_requests = async {
+        loop {
+            limiting.send_replace(may_limit_probes(&handler).await);
+            sleep(REQUEST_INTERVAL).await;
+        }
+    };
+
+    let send_changes = async {
+        let mut reported = HostFacts::default();
+        loop {
+            let has_private_configuration = has_private_configuration(&handler).await;
+            let facts =
+                HostFacts { may_limit_probes: *is_limiting.borrow(), has_private_configuration };
+            if std::mem::replace(&mut reported, facts) != facts {
+                // This fails only while the daemon is stopping.
+                let _ = inputs.send(Input::HostFacts(facts)).await;
+            }
+            sleep(PERMISSION_INTERVAL).await;
+        }
+    };
+    tokio::join!(test_requests, send_changes);
+}
+
+pub(super) async fn has_private_configuration(handler: &AdminHandler) -> bool {
+    let path = handler.config_path.clone();
+    spawn_blocking(move || is_restricted(&path)).await.unwrap_or(true)
+}
+
+/// Sends requests only to a load balancer that has limits.
+async fn may_limit_probes(handler: &AdminHandler) -> bool {
+    let Some(balancer) = handler.reasons.balancer() else { return false };
+    let has_limits = balancer.all_listeners().any(|listener| {
+        listener.frontend.purpose == Purpose::Service && listener.frontend.has_limits()
+    });
+    if !has_limits {
+        return false;
+    }
+
+    let (config, me) = (Arc::clone(&handler.config.borrow()), handler.me);
+    let groups = config.groups.iter().filter(|group| group.includes(me));
+    let requests = groups.filter_map(|group| {
+        Some(site::probe::send(&config, me, group, group.probe.as_ref()?, &balancer))
+    });
+
+    let results = join_all(requests).await;
+    !results.is_empty() && results.iter().all(Result::is_ok)
+}
