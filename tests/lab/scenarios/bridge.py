@@ -276,7 +276,9 @@ def draining_node_as_client(lab: Lab) -> None:
         wait_until("the former master stops answering itself", lambda it=request: former.shell(it) != former.name)
         answers = [former.shell(request) for _ in range(10)]
         demand(set(answers) == {master.name}, f"the answers from {host} are {answers}")
-    demand(master.status()["draining"], "the drain ended before the requests")
+
+    # The connections are counted once per second. A drain that has ended would never be reported again.
+    wait_until("the drain is reported to have outlasted the requests", lambda: master.status()["draining"])
     callers.end_unharmed()
     lab.expect(moves={"web": [1, 1]})
 
