@@ -27,7 +27,7 @@ ALL = ["core", "docs", "unit"]
 
 
 class Resume(unittest.TestCase):
-    def setUp(self):
+    def setUp(self) -> None:
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         shutil.copytree(TESTS / "runner", self.root / "tests/runner")
         shutil.copy(TESTS / "run", self.root / "tests/run")
@@ -40,10 +40,10 @@ class Resume(unittest.TestCase):
         for command in (["init"], ["add", "."], [*identity, "commit", "-m", "first"]):
             subprocess.run(["git", *command], cwd=self.root, check=True, capture_output=True)
 
-    def write(self, path, text):
+    def write(self, path: str, text: str) -> None:
         (self.root / path).write_text(text)
 
-    def ran(self, *options, **variables):
+    def ran(self, *options: str, **variables: str) -> list[str]:
         """Runs all parts, and returns those that were not skipped."""
         self.write("target/ran", "")
         self.done = subprocess.run(
@@ -56,7 +56,7 @@ class Resume(unittest.TestCase):
         )
         return (self.root / "target/ran").read_text().split()
 
-    def test_an_interrupted_run_repeats_no_part_that_has_passed(self):
+    def test_an_interrupted_run_repeats_no_part_that_has_passed(self) -> None:
         self.write("target/docs", "kill -KILL 0")
         self.assertEqual(self.ran(), ["core", "docs"])
 
@@ -68,7 +68,7 @@ class Resume(unittest.TestCase):
         self.assertEqual((self.ran("--resume"), self.done.returncode), ([], 0))
         self.assertEqual(self.ran(), ALL)
 
-    def test_a_failure_or_a_skip_is_repeated_although_the_part_has_once_passed(self):
+    def test_a_failure_or_a_skip_is_repeated_although_the_part_has_once_passed(self) -> None:
         self.ran()
         self.write("target/core", "false")
         self.write("target/skip", "")
@@ -76,21 +76,20 @@ class Resume(unittest.TestCase):
 
         self.assertEqual((self.ran("--resume"), self.done.returncode), (["core", "unit"], 1))
 
-    def test_any_change_of_the_files_repeats_every_part(self):
+    def test_any_change_of_the_files_repeats_every_part(self) -> None:
         self.ran()
-        source = self.root / "source"
-        for change in (lambda: self.write("source", "second"), lambda: self.write("new", ""), source.unlink):
-            change()
+        for change in ("echo second >source", "touch new", "rm source"):
+            subprocess.run(["sh", "-c", change], cwd=self.root, check=True)
             self.assertEqual(self.ran("--resume"), ALL)
 
-    def test_a_result_does_not_count_if_the_files_changed_during_the_run(self):
+    def test_a_result_does_not_count_if_the_files_changed_during_the_run(self) -> None:
         self.write("target/docs", "echo edited >source")
         self.ran()
 
         self.write("source", "first")
         self.assertEqual(self.ran("--resume"), ["docs", "unit"])
 
-    def test_different_options_or_programs_repeat_every_part(self):
+    def test_different_options_or_programs_repeat_every_part(self) -> None:
         self.ran("--seeds", "5")
         self.assertEqual(self.ran("--resume"), ALL)
 
@@ -98,10 +97,10 @@ class Resume(unittest.TestCase):
             self.write("target/program", program)
             self.assertEqual(self.ran("--resume", VIPWARD_BUILT="target/program"), ALL)
 
-    def test_ci_never_resumes(self):
+    def test_ci_never_resumes(self) -> None:
         self.assertEqual((self.ran("--resume", VIPWARD_CI="1"), self.done.returncode), ([], 2))
 
-    def test_the_record_has_the_commit_the_result_and_the_duration(self):
+    def test_the_record_has_the_commit_the_result_and_the_duration(self) -> None:
         self.ran()
         record = (self.root / "target/test-results/core").read_text()
         self.assertRegex(record, r"(?s)^@result passed\n.*@commit [0-9a-f]{7,}\n.*@seconds \d+")
