@@ -19,6 +19,7 @@ mod election;
 mod fuzz;
 mod handshakes;
 mod heartbeat;
+mod heartbeat_answer;
 mod operator;
 mod query;
 mod site;
@@ -308,7 +309,7 @@ fn sanitize_text(text: &str) -> Arc<str> {
 pub(super) fn encode_answer(answer: &Answer, names: &Names) -> Result<Vec<u8>, WireError> {
     Ok(match answer {
         Answer::Heartbeat(answer) => {
-            to_vec_preallocated(&heartbeat::WireHeartbeatAnswer::encode(answer, names)?)
+            to_vec_preallocated(&heartbeat_answer::WireHeartbeatAnswer::encode(answer, names)?)
         }
         Answer::Vote(answer) => {
             serde_json::to_vec(&election::WireVoteAnswer::encode(answer, names)?)
@@ -330,7 +331,7 @@ pub(super) fn decode_answer(
 ) -> Result<(Answer, Option<SystemTime>), WireError> {
     let answer = match kind {
         RequestKind::Heartbeat => {
-            let answer: heartbeat::WireHeartbeatAnswer<'_> = parse(body)?;
+            let answer: heartbeat_answer::WireHeartbeatAnswer<'_> = parse(body)?;
             let clock = answer.clock();
             return Ok((Answer::Heartbeat(answer.decode(names)?), clock));
         }
