@@ -209,7 +209,8 @@ def live_site(lab, files=None):
 
 
 def a_live_site_becomes_a_pair_in_five_commands(lab):
-    steps = guide_commands()[1 : 1 + len(COMMANDS)]
+    first = guide_commands().index(command("apt install")) + 1
+    steps = guide_commands()[first : first + len(COMMANDS)]
     demand(all(words in step for words, step in zip(COMMANDS, steps)), f"the guide's commands are {steps}")
 
     with live_site(lab) as site:
