@@ -5,7 +5,7 @@ its failures is marked, and the test machine stalled in each of those intervals.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 # The start and the end, in seconds of `records.now`.
 Interval = tuple[float, float]
@@ -27,6 +27,18 @@ class Failure:
             any(start < to and since < end for start, end in long_stalls) for since, to in self.intervals
         )
 
+    def with_evidence(self, stalls: Iterable[Interval]) -> "Failure":
+        """Adds the stalls during a timing failure to its message, including those that are too short to explain it."""
+        if not self.intervals:
+            return self
+
+        durations = [
+            f"{(end - start) * 1000:.0f} ms"
+            for start, end in sorted(stalls)
+            if any(start < to and since < end for since, to in self.intervals)
+        ]
+        return replace(self, message=f"{self.message} (stalls of the machine: {', '.join(durations) or 'none'})")
+
 
 def run_with_retries(
     title: str, attempt: Callable[[int], Sequence[Failure]], take_stalls: Callable[[], list[Interval]]
@@ -37,6 +49,6 @@ def run_with_retries(
         failures = attempt(retry)
         stalls = take_stalls()
         if not failures or not all(failure.is_explained_by(stalls) for failure in failures):
-            return failures
+            return [failure.with_evidence(stalls) for failure in failures]
         print(f"   retried: {title}: the machine stalled: {failures[0].message}")
     return attempt(MAX_RETRIES)

@@ -13,7 +13,7 @@ import main
 from judge import Verdict, judge
 from judge.tests.forge import START, good
 from lab import Lab, demand
-from retries import Interval
+from retries import Failure, Interval, run_with_retries
 from scenarios import Scenario, Settings, scenario
 
 STALL = (10.0, 10.4)
@@ -92,6 +92,11 @@ class Retries(unittest.TestCase):
 
     def test_timing_failure_with_a_short_stall_fails(self) -> None:
         self.assertEqual(outcome(slow, stall=(10.0, 10.02)), (False, 0))
+
+    def test_unexplained_timing_failure_names_the_short_stalls_in_its_interval(self) -> None:
+        stalls = [(9.0, 9.5), (10.0, 10.015), (10.02, 10.038)]
+        [failure] = run_with_retries("stub", lambda _: [Failure("late", ((9.9, 10.8),))], lambda: stalls)
+        self.assertEqual(failure.message, "late (stalls of the machine: 15 ms, 18 ms)")
 
     def test_shared_run_judges_only_events_and_never_retries(self) -> None:
         self.assertEqual(outcome(slow, stall=None), (True, 0))
