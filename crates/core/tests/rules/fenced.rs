@@ -103,6 +103,23 @@ fn fenced_claim_releases_observed_association_then_claims_if_free() {
 }
 
 #[test]
+fn fenced_claim_does_not_release_vip_that_new_master_already_owns() {
+    // The previous master failed before it took the VIP from this node.
+    let mut rig = Rig::new(with(config(B), |config| config.claim = ClaimMode::Fenced));
+    rig.held = held_by("assoc-mine", B);
+    follow_master_until(&mut rig, at(10_000));
+    let request = run_until_election(&mut rig);
+
+    rig.answering = vec![W];
+    let mut out = rig.vote(W, &request, Vote::Granted);
+    out.extend(rig.pass(H * 30));
+
+    assert_eq!(rig.role(), RoleName::Master);
+    assert_eq!(mutating(&out), []);
+    assert_eq!(rig.group().addresses[0].ownership, OwnershipName::Owned);
+}
+
+#[test]
 fn master_queries_vip_owner_again_if_release_fails_because_owner_changed() {
     let fenced = with(config(A), |config| config.claim = ClaimMode::Fenced);
     let (mut rig, out) = elected_of(fenced);
