@@ -5,13 +5,13 @@ from dataclasses import dataclass
 
 from harness.catalogue.firewalls import FIREWALLS
 from harness.catalogue.sites import Feature, Haproxy, Nginx
-from harness.lasting_client import Session
+from harness.lasting_client import Session, Wait
 
 from .actions import ACTIONS
 from .history import History
 from .layout import Layout
 from .plan import MASTER, STANDBY, Plan, Step
-from .properties.connections import judge_wait
+from .properties.connections import RELEASE_SECONDS, judge_wait
 from .properties.outages import without_handovers
 
 EVENTS = ["restart_balancer", "kill_balancer", "freeze_balancer", "switch_over"]
@@ -43,8 +43,13 @@ class Experience:
 
 
 def experience_in(history: History) -> Experience:
+    def is_hang(kind: str, wait: Wait) -> bool:
+        # The trial does not await the deadline of a connection that a firewall drops.
+        finding = judge_wait(history, kind, wait)
+        return bool(finding.violation) or (finding.is_open and history.end - wait.began > RELEASE_SECONDS)
+
     def hangs(kind: str, session: Session) -> bool:
-        return any(judge_wait(history, kind, wait).violation for wait in session.waits)
+        return any(is_hang(kind, wait) for wait in session.waits)
 
     failures = {
         f"port {port}": sum(not it.is_prompt for it in without_handovers(samples))

@@ -264,6 +264,16 @@ class DifferentialTests(unittest.TestCase):
         history = replace(healthy(CLOUD), sessions={"stream": [Session(0, "lb-a", [Wait(20)])]})
         self.assertEqual(self.compare(history, history), ["left hanging with seamless: stream"])
 
+    def test_shared_run_counts_a_connection_that_hangs_until_the_trial_ends(self) -> None:
+        history = shared(healthy(CLOUD))
+        cut = replace(history, sessions={"stream": [Session(0, "lb-a", cut=22)]})
+        hanging = replace(history, sessions={"stream": [Session(0, "lb-a", [Wait(20)])]})
+        in_flight = replace(history, sessions={"stream": [Session(0, "lb-a", [Wait(END - 0.5)])]})
+
+        self.assertEqual(self.compare(cut, hanging), [])
+        self.assertEqual(self.compare(hanging, cut), ["left hanging with seamless: stream"])
+        self.assertEqual(self.compare(cut, in_flight), ["more connections fail with seamless: stream"])
+
     def test_status_must_count_bridged_connections(self) -> None:
         history = failover(CLOUD, 0)
         history.owners["web"][-1] = (23, "lb-b")
