@@ -13,6 +13,10 @@ MAX_RETRIES = 2
 MIN_STALL_MS = 50
 
 
+def overlap(first: Interval, second: Interval) -> bool:
+    return first[0] < second[1] and second[0] < first[1]
+
+
 @dataclass(frozen=True)
 class Failure:
     """One reason why a scenario failed. Only a timing failure has intervals."""
@@ -24,7 +28,7 @@ class Failure:
     def is_explained_by(self, stalls: Iterable[Interval]) -> bool:
         long_stalls = [(start, end) for start, end in stalls if (end - start) * 1000 >= self.min_stall_ms]
         return bool(self.intervals) and all(
-            any(start < to and since < end for start, end in long_stalls) for since, to in self.intervals
+            any(overlap(stall, interval) for stall in long_stalls) for interval in self.intervals
         )
 
     def with_evidence(self, stalls: Iterable[Interval]) -> "Failure":
@@ -35,7 +39,7 @@ class Failure:
         durations = [
             f"{(end - start) * 1000:.0f} ms"
             for start, end in sorted(stalls)
-            if any(start < to and since < end for since, to in self.intervals)
+            if any(overlap((start, end), interval) for interval in self.intervals)
         ]
         return replace(self, message=f"{self.message} (stalls of the machine: {', '.join(durations) or 'none'})")
 
