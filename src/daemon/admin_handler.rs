@@ -73,9 +73,9 @@ pub(crate) struct AdminHandler {
     pub(super) running_sync: tokio::sync::Mutex<Option<super::sync::RunningSync>>,
     /// When the last preflight ended.
     pub(super) preflight_at: Mutex<Option<Timestamp>>,
-    /// Where the configuration does not fit the load balancer or the LAN.
     /// A change runs each health check ahead of its interval.
     pub(super) run_checks: watch::Sender<()>,
+    /// Where the configuration does not fit the load balancer or the LAN.
     pub(super) site_warnings: Mutex<super::site_watch::Warnings>,
     pub(super) network: super::network_watch::NetworkFindings,
     pub(super) unloaded_file: Mutex<Option<super::unloaded_file::UnloadedFile>>,
