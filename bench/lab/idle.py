@@ -37,7 +37,7 @@ OPEN_FILES = 8192
 FIRST_PORT = 10_000
 SETTLE_SECONDS = 6  # Outlasts the propagation delay of the first claim.
 MAX_RESIDENT_MIB = 32
-MAX_CPU_RATIO = 1.35  # The highest ratio in bench/README.md, plus room for noise.
+MAX_CPU_RATIO = 1.35  # The highest ratio that was published for 0.5.0, plus room for noise.
 
 
 class Usage(NamedTuple):
