@@ -245,7 +245,7 @@ pub(super) enum Command {
         /// With `--wait`, fail after this duration. The server stays drained.
         #[arg(long, value_name = "D", value_parser = vipward_sys::duration::parse, default_value = "5m", requires = "wait")]
         timeout: Duration,
-        /// Drain the server even if another one is down, and a service then has fewer than `min_servers`.
+        /// Drain the server even if a service then has fewer usable servers than `min_servers`.
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -91,9 +91,7 @@ impl Directors {
         let fetches = join_all(others.iter().map(|peer| self.exchange(*peer, "")));
         let _ = timeout(CATCH_UP_TIMEOUT, fetches).await;
         if let Some(objection) = self.objection(server).filter(|_| *drain && !force) {
-            return Err(format!(
-                "{server} was not drained, because {objection}; first repair that server and undrain it, or add --force"
-            ));
+            return Err(format!("{server} was not drained, because {objection}, or add --force"));
         }
 
         let marks = self.store.mark(|address| selects(server, address), *drain);
@@ -267,7 +265,7 @@ impl Directors {
         affected.filter_map(|service| view.drain_obstacles.get(&service.name)).next().cloned()
     }
 
-    /// Why draining `server` would probably be an accident.
+    /// Why draining `server` requires `--force`.
     fn objection(&self, server: &str) -> Option<String> {
         let (view, marks) = (self.view.borrow().clone()?, self.store.marks());
         let mut services = view.managed.iter();

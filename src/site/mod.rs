@@ -16,6 +16,7 @@ pub(crate) mod service_unit;
 pub(crate) mod sync;
 mod text;
 mod traffic;
+mod unloaded;
 mod unverified;
 
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
@@ -24,6 +25,7 @@ pub(crate) use limits::{limited_checks_warning, rejection_warning};
 pub(crate) use private_files::transmitted_files_warning;
 pub(crate) use text::{error_log, file_list};
 pub(crate) use traffic::{Ports, client_address, destinations, local_addresses, port_ranges};
+pub(crate) use unloaded::may_need_reload;
 pub(crate) use unverified::unverified;
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::NodeId;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use axum::routing::{get, post};
@@ -22,6 +23,8 @@ struct Master {
     /// A local file that is edited after the operator's consent.
     edited_meanwhile: Option<PathBuf>,
     refuses_reload: bool,
+    /// The check that fails only on the master.
+    own_failure: Option<&'static str>,
 }
 
 impl Master {
@@ -131,6 +134,14 @@ impl Standby {
         )
     }
 
+    /// Runs a sync on a terminal, and confirms its prompt.
+    fn sync_at_prompt(&self) -> String {
+        let (program, config) = (env!("CARGO_BIN_EXE_vipward"), self.plan.path("lb-b.toml"));
+        let sync = format!("{program} sync --from lb-a --config {}", config.display());
+        let script = ["-c", r#"echo y | script -qec "$0" /dev/null"#, &sync];
+        String::from_utf8(Command::new("sh").args(script).output().unwrap().stdout).unwrap()
+    }
+
     fn read(&self, path: &str) -> String {
         fs::read_to_string(self.plan.path(path)).unwrap()
     }
@@ -151,13 +162,19 @@ impl Standby {
 }
 
 fn serve(socket: PathBuf, master: &Arc<Mutex<Master>>) -> tokio::runtime::Runtime {
-    let status = json!({
-        "cluster": "test", "node": "lb-b", "version": "-", "standing": "quarantined", "digest": "-",
-        "groups": [], "peers": [], "checks": [], "alarms": [], "preflight": {"ok": true, "problems": []},
-    });
+    let for_status = Arc::clone(master);
+    let status = move || {
+        let peer = json!({
+            "name": "lb-a", "role": "balancer", "links": [], "own_failure": for_status.lock().unwrap().own_failure,
+        });
+        std::future::ready(Json(json!({
+            "cluster": "test", "node": "lb-b", "version": "-", "standing": "quarantined", "digest": "-",
+            "groups": [], "peers": [peer], "checks": [], "alarms": [], "preflight": {"ok": true, "problems": []},
+        })))
+    };
     let (for_sync, for_reload) = (Arc::clone(master), Arc::clone(master));
     let routes = Router::new()
-        .route("/v1/status", get(Json(status)))
+        .route("/v1/status", get(status))
         .route(
             "/v1/sync",
             post(|Json(request)| async move { for_sync.lock().unwrap().respond(request) }),
@@ -171,6 +188,39 @@ fn serve(socket: PathBuf, master: &Arc<Mutex<Master>>) -> tokio::runtime::Runtim
     let listener = runtime.block_on(async { tokio::net::UnixListener::bind(socket).unwrap() });
     runtime.spawn(axum::serve(listener, routes).into_future());
     runtime
+}
+
+#[test]
+fn only_a_person_can_accept_a_source_that_alone_fails_a_check() {
+    let standby = Standby::new();
+    standby.master().own_failure = Some("is failing check site");
+
+    standby.assert_refused(&["--yes"], "only lb-a is failing check site");
+    standby.assert_refused(&["--yes", "--json", "--accept-commands"], "on a terminal");
+    assert!(!standby.has("loaded"));
+
+    let shown = standby.sync_at_prompt();
+    assert!(shown.contains("only lb-a is failing check site"), "{shown}");
+    assert_eq!(standby.read("loaded"), "new\n");
+}
+
+#[test]
+fn only_a_person_can_accept_edits_that_the_source_has_not_loaded() {
+    let with_draft = || {
+        let standby = Standby::new();
+        let name = standby.name("site/main");
+        standby.master().manifest.entries.get_mut(&name).unwrap().unapplied = true;
+        standby
+    };
+
+    let standby = with_draft();
+    standby.assert_refused(&["--yes"], "on lb-a has not been reloaded since the change to");
+    assert!(!standby.has("loaded"));
+
+    let standby = with_draft();
+    let shown = standby.sync_at_prompt();
+    assert!(shown.contains("on lb-a has not been reloaded"), "{shown}");
+    assert_eq!(standby.read("loaded"), "new\n");
 }
 
 #[test]

@@ -133,6 +133,14 @@ def a_failed_test_is_rolled_back(cluster: Cluster) -> None:
     cluster.standby.shell(NEW_KEY)
 
 
+def a_draft_in_a_site_that_only_the_master_has_is_refused(cluster: Cluster) -> None:
+    site = "/etc/nginx/sites-available/new"
+    cluster.master.write(site, f"{SECOND_SITE}server {{ listen 8446; }}\n")
+    with without_effect(cluster):
+        cluster.run("vipward sync --yes", "has not been reloaded since the change to", site, RESTORED, succeeds=False)
+    cluster.master.write(site, SECOND_SITE)
+
+
 def a_rejected_reload_is_rolled_back(cluster: Cluster) -> None:
     log = "/var/log/nginx/error.log" if cluster.balancer == "nginx" else "journalctl -u haproxy"
     with occupied_port(cluster, 8443), without_effect(cluster):
@@ -380,6 +388,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         nothing_changes_without_consent,
         a_configuration_that_the_daemon_could_have_edited_is_refused,
         a_failed_test_is_rolled_back,
+        a_draft_in_a_site_that_only_the_master_has_is_refused,
         a_rejected_reload_is_rolled_back,
         every_signal_causes_a_rollback,
         files_that_are_rolled_back_do_not_end_the_quarantine,

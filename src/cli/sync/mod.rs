@@ -17,7 +17,8 @@ pub(super) struct SyncArgs {
     /// The node to copy from. Default: the master of the first group.
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
-    /// Apply the changes without asking.
+    /// Apply the changes without asking. Refuses a source that alone fails a check, or whose load balancer has not loaded
+    /// its files.
     #[arg(long, short)]
     yes: bool,
     /// Also accept changed commands and file patterns in vipward.toml, which `--yes` does not cover.
@@ -68,10 +69,10 @@ async fn run(args: &SyncArgs, report: &mut Report) -> Result<(Outcome, String)> 
         if args.dry_run {
             return Ok((Outcome::DryRun, "dry run: nothing was changed".to_owned()));
         }
-        report.require_consent(args)?;
+        let consent = report.require_consent(args)?;
 
         let _guard = RecoveryGuard::start(&args.config, &socket)?;
-        report.backup = apply(&client, &proposal, &records, warn).await?;
+        report.backup = apply(&client, &proposal, consent, &records, warn).await?;
         report.applied = true;
         if !args.json {
             report.show_backup();

@@ -12,7 +12,7 @@ use super::SyncArgs;
 use crate::cli::operator::is_no_daemon;
 use crate::cli::style::STRONG;
 use crate::cli::{Exit, print};
-use crate::site::sync::{CommandChange, Outcome, Report, describe};
+use crate::site::sync::{CommandChange, Consent, Outcome, Report, describe};
 
 impl Report {
     /// Prints the proposed changes.
@@ -43,7 +43,7 @@ impl Report {
     }
 
     /// Fails unless the operator accepts the changes, with options or on a terminal.
-    pub(super) fn require_consent(&self, args: &SyncArgs) -> Result<()> {
+    pub(super) fn require_consent(&self, args: &SyncArgs) -> Result<Consent> {
         let needs_second = !self.command_changes.is_empty() && !args.accept_commands;
         if args.yes || args.json || !io::stdin().is_terminal() {
             let keys: Vec<_> = self.command_changes.iter().map(|it| it.key.as_str()).collect();
@@ -57,7 +57,7 @@ impl Report {
                 args.yes,
                 "nothing was changed; to apply the changes, repeat this command with --yes"
             );
-            return Ok(());
+            return Ok(Consent::Unattended);
         }
 
         confirm(&format!("Apply these changes from {} to {}?", self.from, self.node))?;
@@ -66,7 +66,7 @@ impl Report {
                 "The changed commands and patterns decide what runs on this node, also as root. Accept them?",
             )?;
         }
-        Ok(())
+        Ok(Consent::Prompt)
     }
 
     /// Prints the result, and returns the exit code.

@@ -12,11 +12,11 @@ use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
 use vipward_admin::api::{Client, ClientError};
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::{Load, LoadedBy, Locator, is_template, printable};
+use vipward_manifest::{Load, LoadedBy, Locator, printable};
 
 use super::conditions::{self, Condition, Unmet};
 use crate::site::config_test::ConfigTest;
-use crate::site::{error_log, file_list};
+use crate::site::{error_log, file_list, may_need_reload};
 
 pub(super) async fn unmet(client: &Client, time_limit: Duration) -> Option<Unmet> {
     let message = match timeout(time_limit, problem(client)).await {
@@ -97,18 +97,4 @@ async fn failed_test(balancer: &Balancer) -> Option<String> {
         "the load balancer could not load its current files, because `{test}` fails ({error}); fix them and reload it, \
          or use --allow-unloaded"
     ))
-}
-
-/// If discovery is incomplete, only the files that are known to take effect without a reload are exempt.
-fn may_need_reload<'a>(balancer: Option<&Balancer>, files: &'a [String]) -> Vec<&'a String> {
-    let Some(balancer) = balancer else { return files.iter().collect() };
-    let needs_reload = balancer.files.needs_reload();
-    let mounts = balancer.container.as_ref().map(|container| &container.mounts);
-    let is_pending = |path: &Path| {
-        needs_reload(path)
-            || mounts.is_some_and(|mounts| is_template(mounts, path))
-            || !balancer.is_fully_known() && !balancer.files.referenced.contains(path)
-    };
-
-    files.iter().filter(|path| is_pending(Path::new(path))).collect()
 }

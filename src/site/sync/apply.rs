@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use vipward_admin::api::{Client, ClientError, ReloadCommand, SyncRequest};
 use vipward_manifest::pull::{self, CommitOutcome, Recovered, RolledBack, Swapped};
 
+use super::objections::Consent;
 use super::proposal::Proposal;
 use super::records::{Records, Reloads};
 use super::report::Outcome;
@@ -19,9 +20,14 @@ pub(super) const INTERRUPTED: &str = "the sync was interrupted";
 pub(crate) async fn apply(
     client: &Client,
     proposal: &Proposal,
+    consent: Consent,
     records: &Records,
     warn: fn(&str),
 ) -> Result<Option<PathBuf>> {
+    if let (Some(failure), Consent::Unattended) = (&proposal.source_failure, consent) {
+        failure.refuse()?;
+    }
+
     let interrupted = catch_signals()?;
     let mut reloads = Reloads {
         balancer: proposal.balancer.clone(),
@@ -31,7 +37,7 @@ pub(crate) async fn apply(
     records.save(&reloads)?;
 
     let mut transaction = Transaction { client, records, reloads: &mut reloads };
-    let result = transaction.run(proposal, &interrupted, warn).await;
+    let result = transaction.run(proposal, consent, &interrupted, warn).await;
 
     resume_daemon(client, result.is_ok().then(|| proposal.from.clone()), warn).await;
     result
@@ -89,6 +95,7 @@ impl Transaction<'_> {
     async fn run(
         &mut self,
         proposal: &Proposal,
+        consent: Consent,
         interrupted: &CancellationToken,
         warn: fn(&str),
     ) -> Result<Option<PathBuf>> {
@@ -97,7 +104,7 @@ impl Transaction<'_> {
             Err(error) => return self.fail(error, RolledBack::default()).await,
         };
 
-        if let Err(error) = self.activate(proposal, &mut swapped, interrupted).await {
+        if let Err(error) = self.activate(proposal, consent, &mut swapped, interrupted).await {
             // If the rollback fails, `fail` repeats it and reports the error.
             return self.fail(error, swapped.rollback().unwrap_or_default()).await;
         }
@@ -122,12 +129,16 @@ impl Transaction<'_> {
     async fn activate(
         &mut self,
         proposal: &Proposal,
+        consent: Consent,
         swapped: &mut Swapped,
         interrupted: &CancellationToken,
     ) -> Result<()> {
         if let Some(balancer) = &proposal.balancer {
             let test_time =
                 interrupted.run_until_cancelled(balancer.test()).await.context(INTERRUPTED)??;
+            if let (Some(edits), Consent::Unattended) = (&proposal.unloaded_edits, consent) {
+                edits.require_none_to_load()?;
+            }
             swapped.reloading()?;
             balancer.reload(test_time, interrupted).await?;
         }

@@ -4,6 +4,7 @@
 //!  proposal ──> report (diff, consent) ──> apply: swap, test, reload, commit or roll back
 //!    ├─ settings, toml_patch: the new vipward.toml        └─ records: lock, rollback record, recovery guard
 //!    ├─ files: the compared files that can be copied
+//!    ├─ objections: why an unattended sync refuses the source
 //!    └─ balancer: the test and reload commands
 //! ```
 //!
@@ -23,6 +24,7 @@
 mod apply;
 mod balancer;
 mod files;
+mod objections;
 mod proposal;
 mod records;
 mod report;
@@ -31,6 +33,7 @@ mod toml_patch;
 mod trust;
 
 pub(crate) use apply::{apply, recover};
+pub(crate) use objections::Consent;
 pub(crate) use proposal::Proposal;
 pub(crate) use records::{Records, RecoveryGuard};
 pub(crate) use report::{Outcome, Report, describe};

@@ -12,6 +12,7 @@ use vipward_manifest::pull::{Plan, Preview, PullContext};
 use vipward_manifest::{EntryName, ExternalInputs, Hash, Manifest, Scanner};
 
 use super::balancer::{Balancer, running_instance};
+use super::objections::{SourceFailure, UnloadedEdits};
 use super::records::Records;
 use super::report::Report;
 use super::settings::LocalFile;
@@ -29,6 +30,9 @@ pub(crate) struct Proposal {
     pub(super) balancer: Option<Balancer>,
     pub(super) reloads_daemon: bool,
     pub(super) daemon_boot: String,
+    pub(super) source_failure: Option<SourceFailure>,
+    /// The source's unloaded edits, if this node would load its files.
+    pub(super) unloaded_edits: Option<UnloadedEdits>,
 }
 
 impl Proposal {
@@ -83,8 +87,14 @@ impl Proposal {
                 .warnings
                 .push(format!("`repair = \"pull\"` requires a drop-in: {PULL_DROP_IN_ADVICE}"));
         }
+
+        let source_failure =
+            SourceFailure::find(&status, &from).filter(|_| balancer.is_some() || reloads_daemon);
+        let unloaded_edits = UnloadedEdits::find(&source.manifests.theirs, &from, local)
+            .filter(|_| balancer.is_some());
+        report.warnings.extend(source_failure.as_ref().map(SourceFailure::warning));
+        report.warnings.extend(unloaded_edits.as_ref().and_then(UnloadedEdits::warning));
         if !report.changes.is_empty() {
-            report.warnings.extend(failing_source_warning(&status, &from));
             report.warnings.extend(overwrite_warning(&status, &from));
         }
         if !report.commands.is_empty() && status.groups.iter().any(|group| group.role == "master") {
@@ -99,6 +109,8 @@ impl Proposal {
             balancer,
             reloads_daemon,
             daemon_boot: status.boot,
+            source_failure,
+            unloaded_edits,
         })
     }
 
@@ -122,14 +134,6 @@ impl Proposal {
         );
         Ok(remaining)
     }
-}
-
-fn failing_source_warning(status: &StatusDocument, from: &str) -> Option<String> {
-    let failure = status.peers.iter().find(|peer| peer.name == from)?.own_failure.as_ref()?;
-    let node = &status.node;
-    Some(format!(
-        "only {from} {failure}; its files may break {node} too, so consider undoing the change on {from} instead"
-    ))
 }
 
 /// Warns unless the history shows that this node has no change of its own. A witness keeps no history.
@@ -235,7 +239,7 @@ impl<'a> Source<'a> {
 
         let compared = &context.settings.files;
         let instance = running_instance(local.config.consistency.applied.as_ref(), compared);
-        report.warnings.extend(self.warnings());
+        report.warnings.extend(self.unverified_warning());
         if let Some(instance) = &instance {
             report.warnings.extend(files::uncompared_warning(&instance.files, compared));
         }
@@ -285,25 +289,13 @@ impl<'a> Source<'a> {
         Ok((preview, Some(balancer)))
     }
 
-    fn warnings(&self) -> impl Iterator<Item = String> {
-        let SyncManifests { own, theirs } = &self.manifests;
-        let digest = |manifest: &Manifest, name| manifest.entries.get(name).map(|it| it.digest);
-
-        let unloaded =
-            theirs.unapplied().filter(move |name| digest(own, *name) != digest(theirs, *name));
-        let unloaded = file_list(unloaded.filter_map(EntryName::path)).map(|files| {
-            format!(
-                "the load balancer on {} has not been reloaded since the change to {files}",
-                self.name
-            )
-        });
-
+    fn unverified_warning(&self) -> Option<String> {
+        let theirs = &self.manifests.theirs;
         let unverified =
             theirs.entries.keys().filter(|name| files::is_unverified(&self.manifests, name));
-        let unverified = file_list(unverified.filter_map(EntryName::path)).map(|files| {
+        file_list(unverified.filter_map(EntryName::path)).map(|files| {
             format!("neither daemon can read {files}, so only the metadata is compared")
-        });
-        unloaded.into_iter().chain(unverified)
+        })
     }
 }
 

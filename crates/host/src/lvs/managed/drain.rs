@@ -1,4 +1,4 @@
-//! Decides whether a drain would take a service's last working servers by accident. Pure.
+//! Decides whether a drain would take a service's last working servers. Pure.
 
 use std::net::SocketAddr;
 
@@ -7,9 +7,7 @@ use super::service::{ManagedServer, ManagedService};
 use super::store::DrainMarks;
 
 impl ManagedService {
-    /// Why the selected servers should not be drained, in addition to those in `marks`.
-    ///
-    /// An operator who drains the last servers while all others work evidently intends that.
+    /// Why the selected servers should not be drained, in addition to those in `marks`, and what to do first.
     #[must_use]
     pub fn objection_to_drain(
         &self,
@@ -25,17 +23,26 @@ impl ManagedService {
             .filter(|server| server.weight > 0)
             .partition(|server| is_selected(server.address));
 
+        // A server that this director has not checked yet may be serving through a different director.
         let takes_capacity =
-            selected.iter().any(|server| server.health == Health::Up && !is_drained(server));
+            selected.iter().any(|server| server.health != Health::Down && !is_drained(server));
         let remaining = others.iter().filter(|server| is_usable(server)).count();
         if !takes_capacity || remaining >= self.min_servers {
             return None;
         }
 
-        let failed = others.iter().find(|server| !is_working(server))?;
+        let failed = others.iter().find(|server| !is_working(server)).map(|server| {
+            format!("repair {}, which is not passing its checks, and undrain it", server.address)
+        });
+        let drained = others.iter().find(|server| is_drained(server));
+        let remedy = drained
+            .filter(|server| is_working(server))
+            .map(|server| format!("undrain {}", server.address))
+            .or(failed)
+            .unwrap_or_else(|| "add a server".to_owned());
         Some(format!(
-            "{} would have too few usable servers (min_servers = {}), and {} is not passing its checks",
-            self.name, self.min_servers, failed.address
+            "{} would have too few usable servers (min_servers = {}); first {remedy}",
+            self.name, self.min_servers
         ))
     }
 }
@@ -51,16 +58,20 @@ mod tests {
     use crate::lvs::ServiceName;
 
     /// Whether the drain of the first server is refused. A server is up (`U`), down (`D`), up with one failed check (`F`),
-    /// or down with weight 0 (`0`). A lower-case letter means that it is drained.
+    /// not checked yet (`P`), or down with weight 0 (`0`). A lower-case letter means that it is drained.
     fn is_refused(states: &str, min_servers: usize) -> bool {
         let servers = (1..).zip(states.chars()).map(|(host, state)| ManagedServer {
             address: ([10, 0, 2, host], 80).into(),
             weight: (state != '0').into(),
             is_checked: true,
-            health: if "UuF".contains(state) { Health::Up } else { Health::Down },
+            health: match state {
+                'U' | 'u' | 'F' => Health::Up,
+                'P' => Health::Pending,
+                _ => Health::Down,
+            },
             passing_since: None,
             drained: state.is_lowercase(),
-            reason: (!"Uu".contains(state)).then(|| "refused".into()),
+            reason: (!"UuP".contains(state)).then(|| "refused".into()),
         });
         let service = ManagedService {
             name: ServiceName::Mark(1),
@@ -89,8 +100,17 @@ mod tests {
     }
 
     #[test]
+    fn the_last_working_servers_are_not_drained_even_if_none_has_failed() {
+        for (states, min_servers) in
+            [("U", 1), ("Uu", 1), ("U0", 1), ("Pu", 1), ("UU", 2), ("UUu", 2)]
+        {
+            assert!(is_refused(states, min_servers), "{states}");
+        }
+    }
+
+    #[test]
     fn every_other_drain_is_allowed() {
-        for states in ["U", "UU", "Uu", "UUD", "U0", "DD", "uD", "dD"] {
+        for states in ["UU", "UUD", "UuU", "PU", "D", "DD", "uD", "uu", "dD"] {
             assert!(!is_refused(states, 1), "{states}");
         }
     }
