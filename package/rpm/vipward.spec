@@ -55,7 +55,7 @@ if [ "$1" -eq 0 ]; then
     [ ! -d /run/systemd/system ] || systemctl stop vipward.service
     systemctl --no-reload disable vipward.service || :
     # A chroot must not change its host's kernel.
-    [ ! -d /run/systemd/system ] || /usr/bin/vipward cleanup --yes ||
+    [ ! -d /run/systemd/system ] || /usr/bin/vipward cleanup ||
         echo "vipward: addresses or nftables tables may remain in the kernel until the next reboot" >&2
 fi
 

@@ -313,9 +313,10 @@ pub(super) enum Command {
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
     },
-    /// Remove the addresses, nftables tables, tunnels and routes that vipward has added to this machine's kernel.
+    /// Remove the announced VIPs, nftables tables, tunnels and routes that vipward has added to this machine's kernel.
     ///
-    /// The daemon must be stopped. Addresses that were added by other means are kept, and nothing changes in the cloud.
+    /// The daemon must be stopped. The site stays up: the private addresses of Elastic IPs are kept, and so are the cloud VIPs
+    /// that this node served last. Addresses that were added by other means are kept too, and nothing changes in the cloud.
     Cleanup(cleanup::CleanupArgs),
     /// Print a new cluster key.
     Keygen,

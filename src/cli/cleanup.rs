@@ -1,4 +1,4 @@
-//! `vipward cleanup`: removes what vipward has put into the kernel.
+//! `vipward cleanup`: removes what vipward has put into the kernel, and by default leaves the site up.
 
 use std::fs;
 use std::io::{self, IsTerminal as _};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::net::UnixStream;
 use vipward_config::{self as config, Config};
-use vipward_host::cleanup::{self, CleanupError, Report};
+use vipward_host::cleanup::{self, CleanupError, CloudAddress, Report, Scope};
 use vipward_sys::quoting::shell_word;
 
 use super::{DEFAULT_CONFIG, DEFAULT_SOCKET, Exit, print};
@@ -24,7 +24,10 @@ pub(super) struct CleanupArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// On a terminal, do not ask before removing an address that may be serving clients.
+    /// Also remove the cloud VIPs and the private addresses of Elastic IPs, which ends their service on this node.
+    #[arg(long, conflicts_with = "announced")]
+    all: bool,
+    /// With `--all`, do not ask on a terminal before removing an address that may be serving clients.
     #[arg(long, short)]
     yes: bool,
     /// Remove only the announced VIPs that a crashed daemon has left on interfaces. The systemd unit does this whenever
@@ -44,7 +47,7 @@ pub(super) async fn cleanup(args: &CleanupArgs) -> Exit {
     }
 
     if !args.announced {
-        return remove_everything(args, config.as_ref()).await;
+        return remove(args, config.as_ref()).await;
     }
     match cleanup::remove_announced(config.as_ref()).await {
         Ok(report) => print_report(&report, args.json),
@@ -52,9 +55,9 @@ pub(super) async fn cleanup(args: &CleanupArgs) -> Exit {
     }
 }
 
-async fn remove_everything(args: &CleanupArgs, config: Option<&Config>) -> Exit {
+async fn remove(args: &CleanupArgs, config: Option<&Config>) -> Exit {
     let json = args.json;
-    let in_use = match config {
+    let in_use = match config.filter(|_| args.all) {
         Some(config) => cleanup::cloud_addresses(config).await,
         None => Ok(Vec::new()),
     };
@@ -69,7 +72,8 @@ async fn remove_everything(args: &CleanupArgs, config: Option<&Config>) -> Exit 
         }
     }
 
-    let report = match cleanup::run(config).await {
+    let scope = if args.all { Scope::All } else { Scope::KeepService };
+    let report = match cleanup::run(config, scope).await {
         Ok(report) => report,
         Err(error) => return print::failure(json, error, Exit::Failed),
     };
@@ -91,11 +95,15 @@ fn print_report(report: &Report, json: bool) -> Exit {
 
     let removed = report.removed.iter().map(|object| format!("Removed {object}"));
     let kept = report.kept.iter().map(|ip| format!("Kept {ip}, which vipward did not add"));
-    let lines: Vec<String> = removed.chain(kept).collect();
+    let lines: Vec<String> = removed.chain(kept).chain(serving_note(&report.serving)).collect();
     let printed = if json {
         let failed: Vec<_> = report.failed.iter().map(|(object, _)| object).collect();
+        let serving = report.serving.iter().map(|address| address.ip);
+        let kept: Vec<_> = report.kept.iter().copied().chain(serving).collect();
+        let boot_commands: Vec<_> = report.serving.iter().map(add_command).collect();
         print::json(&serde_json::json!({
-            "ok": failed.is_empty(), "removed": report.removed, "kept": report.kept, "failed": failed,
+            "ok": failed.is_empty(), "removed": report.removed, "kept": kept, "boot_commands": boot_commands,
+            "failed": failed,
         }))
     } else if lines.is_empty() {
         print::out("Nothing was removed")
@@ -106,20 +114,38 @@ fn print_report(report: &Report, json: bool) -> Exit {
     if report.failed.is_empty() { printed } else { Exit::Failed }
 }
 
-fn outage_warning(addresses: &[(IpAddr, String)]) -> String {
-    let restore = |(ip, interface): &(IpAddr, String)| {
-        let interface = shell_word(interface);
-        match ip {
-            IpAddr::V4(_) => format!("\n  sudo ip address add {ip}/32 dev {interface}"),
-            IpAddr::V6(_) => format!("\n  sudo ip address add {ip}/128 dev {interface} nodad"),
-        }
-    };
+/// Names the addresses that stay in service, and explains how to keep them after a reboot.
+fn serving_note(addresses: &[CloudAddress]) -> Option<String> {
+    addresses.first()?;
+    let kept = addresses.iter().map(|CloudAddress { ip, interface }| {
+        format!("Kept {ip} on {interface}, because the cloud may still send clients to it\n")
+    });
+    let commands = addresses.iter().map(|address| format!("\n  {}", add_command(address)));
 
+    Some(format!(
+        "{}A reboot removes the kept addresses. To keep serving them, add them to the system's network \
+         configuration, or run this as root at each boot:{}",
+        kept.collect::<String>(),
+        commands.collect::<String>()
+    ))
+}
+
+fn outage_warning(addresses: &[CloudAddress]) -> String {
+    let commands = addresses.iter().map(|address| format!("\n  sudo {}", add_command(address)));
     format!(
         "warning: if the cloud still sends a VIP to this node, the cleanup ends its service. To restore the service \
          afterwards, run:{}",
-        addresses.iter().map(restore).collect::<String>()
+        commands.collect::<String>()
     )
+}
+
+/// The command that adds an address, in a form that Linux does not choose as the source of the host's own connections.
+fn add_command(CloudAddress { ip, interface }: &CloudAddress) -> String {
+    let interface = shell_word(interface);
+    match ip {
+        IpAddr::V4(_) => format!("ip address add {ip}/32 dev {interface} scope host"),
+        IpAddr::V6(_) => format!("ip address add {ip}/128 dev {interface} nodad preferred_lft 0"),
+    }
 }
 
 /// Asks on a terminal. A script gets only the warning.

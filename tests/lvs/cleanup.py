@@ -14,7 +14,7 @@ def removes_the_synchronization(directory: Path) -> str:
         director.daemon.kill()
         with network.inside(director.name):
             services = network.run("ipvsadm", "-S", "-n")
-            network.run(BINARY, "cleanup", "--config", str(director.config))
+            network.run(BINARY, "cleanup", "--all", "--config", str(director.config))
             left = network.run("ip", "address") + network.run("ipvsadm", "-L", "--daemon")
             demand(
                 not any(word in left for word in ("vipward-sync", "sync daemon", f"{ADDRESS}/")),

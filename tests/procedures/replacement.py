@@ -7,7 +7,7 @@ from harness.cloud import ALLOCATION, ELASTIC_IP, REGION, Cloud
 from harness.site import Machine, build_router
 from harness.waiting import require, wait
 
-from .manual import CONFIG, Operator, boot, commands, create, on_terminal, without_loss
+from .manual import CONFIG, Operator, blocks, boot, commands, create, on_terminal, without_loss
 
 MAX_COMMANDS = 5
 ADDRESSES = {"lb-a": "10.0.1.10", "lb-b": "10.0.2.10", "new": "10.0.2.77", "witness": "10.0.3.10"}
@@ -56,6 +56,7 @@ def replace(image: str, *, has_witness: bool) -> None:
         survivor.power_off()
         with without_loss(ELASTIC_IP, "new v2"):
             pass
+        require_service_after_cleanup(new)
         require_cleanup_warning(new)
 
     print(f"1 edit and {operator.count} commands; {len(client.samples())} requests, none lost after the failover")
@@ -96,14 +97,30 @@ def require_stale_ids_named(survivor: Machine, old: Machine, new: Machine) -> No
         require(re.search(expected, output), f"the error does not match {expected!r}:\n{output}")
 
 
-def require_cleanup_warning(master: Machine) -> None:
-    """A declined cleanup changes nothing, and the command that it prints restores service after a confirmed one."""
-    master.shell("systemctl stop vipward")
+def require_service_after_cleanup(master: Machine) -> None:
+    """docs/uninstall.md: the site stays up, and the guide's unit brings the address back after a reboot."""
+    master.shell("systemctl disable --now vipward")
     with without_loss(ELASTIC_IP, "new v2"):
-        warning = master.shell(on_terminal("vipward cleanup"), "n\n", succeeds=False)
+        output = master.shell("vipward cleanup")
+    require(f"Kept {PRIVATE_IPS['new']} on" in output, f"the kept address is not named:\n{output}")
+
+    command = re.findall(r"ip address add [^\r\n]*", output)[0]
+    unit = re.sub(r"ip address add .*", command, blocks("docs/uninstall.md", "ini")[0])
+    master.write("etc/systemd/system/site-address.service", unit)
+    master.shell("systemctl enable site-address")
+    master.power_off(orderly=True)
+    boot(master)
+    with without_loss(ELASTIC_IP, "new v2"):
+        pass
+
+
+def require_cleanup_warning(master: Machine) -> None:
+    """A declined `cleanup --all` changes nothing, and the command that it prints restores service after a confirmed one."""
+    with without_loss(ELASTIC_IP, "new v2"):
+        warning = master.shell(on_terminal("vipward cleanup --all"), "n\n", succeeds=False)
 
     require(
-        f"Removed the address {PRIVATE_IPS['new']}" in master.shell(on_terminal("vipward cleanup"), "y\n"),
+        f"Removed the address {PRIVATE_IPS['new']}" in master.shell(on_terminal("vipward cleanup --all"), "y\n"),
         "the address was not removed",
     )
     master.shell(re.findall(r"sudo ip address add [^\r\n]*", warning)[0])

@@ -27,6 +27,25 @@ pub enum CleanupError {
     Kernel(#[from] io::Error),
 }
 
+/// What a cleanup removes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Scope {
+    /// Everything except the [`CloudAddress`]es, so that the site stays up.
+    KeepService,
+    /// Everything.
+    All,
+}
+
+/// An Elastic IP's private address, or a cloud VIP that this node served when its daemon stopped. A daemon removes a VIP
+/// once the cloud delivers it elsewhere (rule: departure), so clients may still arrive at this address.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct CloudAddress {
+    /// The address.
+    pub ip: IpAddr,
+    /// The name of its interface.
+    pub interface: String,
+}
+
 /// The result of a cleanup. Each entry names one kernel object.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -34,6 +53,8 @@ pub struct Report {
     pub removed: Vec<String>,
     /// VIPs that stay on an interface, because vipward did not add them.
     pub kept: Vec<IpAddr>,
+    /// The addresses that stay, because they may be serving clients.
+    pub serving: Vec<CloudAddress>,
     /// The objects that could not be removed.
     pub failed: Vec<(String, io::Error)>,
 }
@@ -60,7 +81,7 @@ impl Report {
 /// # Errors
 ///
 /// [`CleanupError`] if the removal cannot start.
-pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
+pub async fn run(config: Option<&Config>, scope: Scope) -> Result<Report, CleanupError> {
     let netlink = Netlink::open()?;
     if !netlink.can_change_addresses().await? {
         return Err(CleanupError::NotPermitted);
@@ -71,6 +92,9 @@ pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
     };
 
     let mut report = Report::default();
+    if let (Some(config), Scope::KeepService) = (config, scope) {
+        report.serving = cloud_addresses(config).await?;
+    }
     remove_addresses(&netlink, &tables, config, &mut report).await?;
 
     let mut names = vec![(Family::Inet, DRILL_TABLE)];
@@ -78,8 +102,9 @@ pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
     // Without the drop rules, the kernel would answer for a VIP that could not be removed.
     if report.failed.is_empty() {
         names.extend(LeftoverTables::FENCE);
-        // The next daemon would otherwise restore the recorded VIPs.
-        if let Some(Err(error)) = config.map(|it| forget_addresses(&it.state.directory)) {
+        // The next daemon would otherwise restore the removed VIPs. A later cleanup needs the record of the kept ones.
+        let config = config.filter(|_| report.serving.is_empty());
+        if let Some(Err(error)) = config.map(|config| forget_addresses(&config.state.directory)) {
             report.failed.push(("the record of added VIPs".to_owned(), error));
         }
     }
@@ -130,13 +155,13 @@ pub async fn remove_announced(config: Option<&Config>) -> Result<Report, Cleanup
     Ok(report)
 }
 
-/// The addresses of cloud VIPs that [`run`] would remove, each with the name of its interface. Unlike announced VIPs,
-/// they keep serving clients after the daemon has stopped.
+/// The addresses that only [`Scope::All`] removes. Unlike announced VIPs, they keep serving clients after the daemon has
+/// stopped.
 ///
 /// # Errors
 ///
 /// [`CleanupError`] if the removal could not start.
-pub async fn cloud_addresses(config: &Config) -> Result<Vec<(IpAddr, String)>, CleanupError> {
+pub async fn cloud_addresses(config: &Config) -> Result<Vec<CloudAddress>, CleanupError> {
     let netlink = Netlink::open()?;
     if !netlink.can_change_addresses().await? {
         return Err(CleanupError::NotPermitted);
@@ -151,10 +176,13 @@ pub async fn cloud_addresses(config: &Config) -> Result<Vec<(IpAddr, String)>, C
     links.retain(|it| it.name != BRIDGE_TUNNEL);
 
     let name = |index| links.iter().find(|it| it.index == index).map(|it| it.name.clone());
-    Ok(added.iter().filter_map(|it| Some((it.ip, name(it.link)?))).collect())
+    let on_interface = |address: &InterfaceAddress| {
+        Some(CloudAddress { ip: address.ip, interface: name(address.link)? })
+    };
+    Ok(added.iter().filter_map(on_interface).collect())
 }
 
-/// Removes each known address that has the form in which vipward adds it.
+/// Removes each known address that has the form in which vipward adds it, except those in `report.serving`.
 async fn remove_addresses(
     netlink: &Netlink,
     tables: &LeftoverTables,
@@ -166,7 +194,16 @@ async fn remove_addresses(
     let with_lifetime = netlink.added_addresses(true).await?;
     let without_lifetime = netlink.added_addresses(false).await?;
 
-    for held in netlink.snapshot().await?.addresses {
+    let snapshot = netlink.snapshot().await?;
+    for held in snapshot.addresses {
+        let link = snapshot.links.iter().find(|link| link.index == held.link);
+        let is_serving = |address: &CloudAddress| {
+            address.ip == held.ip && link.is_some_and(|link| link.name == address.interface)
+        };
+        if report.serving.iter().any(is_serving) {
+            continue;
+        }
+
         let added = if announced.contains(&held.ip) || tables.fences(held.ip)? {
             &with_lifetime
         } else if permanent.contains(&held.ip) {
@@ -248,10 +285,10 @@ mod tests {
             ip("link add vipward-hand type veth peer name other0"); // Only the name is vipward's.
             ip("rule add priority 100 fwmark 0x7601 lookup 7601");
             ip("route add throw 10.0.1.11 table 7601");
-            assert!(matches!(run(None).await, Err(CleanupError::Running)));
+            assert!(matches!(run(None, Scope::All).await, Err(CleanupError::Running)));
 
             drop(permits);
-            let report = run(None).await.unwrap();
+            let report = run(None, Scope::All).await.unwrap();
             assert!(report.failed.is_empty(), "{report:?}");
             let first = [
                 "the address 10.0.1.60",
@@ -271,12 +308,12 @@ mod tests {
             }
             assert_eq!(ip("rule"), rules);
             assert!(!ip("route show table all").contains("table 7601"));
-            assert!(run(None).await.unwrap().removed.is_empty());
+            assert!(run(None, Scope::All).await.unwrap().removed.is_empty());
         });
     }
 
     #[test]
-    fn cleanup_removes_a_recorded_address_that_has_left_the_file() {
+    fn only_a_full_cleanup_removes_a_recorded_address_that_has_left_the_file() {
         isolated(None, async {
             let state = tempfile::tempdir().unwrap();
             let record = r#"[{"ip": "10.0.1.50", "interface": "eth0"}, {"ip": "fd12::1", "interface": "eth0"},
@@ -297,9 +334,70 @@ groups = [{ name = "web", priority = { a = 2, b = 1 } }]
             ip("addr add 10.0.1.50/32 dev eth0 scope host");
             ip("addr add fd12::1/128 dev eth0 nodad preferred_lft 0");
             ip("addr add fd12::2/128 dev eth0"); // By an operator.
-            let removed = run(Some(&config)).await.unwrap().removed;
+
+            let serving = run(Some(&config), Scope::KeepService).await.unwrap().serving;
+            assert_eq!(serving.len(), 2, "{serving:?}");
+
+            let removed = run(Some(&config), Scope::All).await.unwrap().removed;
             assert_eq!(removed, ["the address 10.0.1.50", "the address fd12::1"]);
             assert!(recorded_addresses(state.path()).is_empty());
+        });
+    }
+
+    #[test]
+    fn cleanup_keeps_the_addresses_to_which_the_cloud_may_send_clients() {
+        isolated(None, async {
+            let state = tempfile::tempdir().unwrap();
+            let text = r#"cluster = "c"
+nodes = [
+  { name = "a", links = ["10.0.1.10:1"] },
+  { name = "b", links = ["10.0.1.11:1"] },
+  { name = "w", links = ["10.0.1.12:1"], role = "witness" },
+]
+[cloud]
+region = "eu-west-1"
+[[groups]]
+name = "web"
+priority = { a = 2, b = 1 }
+addresses = [
+  { kind = "elastic-ip", allocation_id = "eipalloc-0123456789abcdef0", private_ip = { a = "10.0.1.20", b = "10.0.1.21" } },
+  { kind = "secondary-ip", ip = "10.0.1.50" },
+  { kind = "secondary-ip", ip = "10.0.1.51" },
+  { kind = "route", destination = "192.168.9.1/32", route_tables = ["rtb-0123456789abcdef0"] },
+]
+[[groups]]
+name = "lan"
+priority = { a = 2, b = 1 }
+addresses = [{ kind = "announced", ip = "10.0.1.60" }]
+"#;
+            let mut config = vipward_config::parse(text, "vipward.toml").unwrap();
+            config.state.directory = state.path().to_owned();
+
+            drop(serve(&[IpAddr::from([10, 0, 1, 60])]).await);
+            veth_pair(BRIDGE_TUNNEL, "peer1");
+            let serving = [("192.168.9.1", "lo"), ("10.0.1.20", "eth0"), ("10.0.1.50", "eth0")];
+            let bridged = [("10.0.1.50", BRIDGE_TUNNEL), ("10.0.1.51", BRIDGE_TUNNEL)];
+            for (address, interface) in serving.into_iter().chain(bridged) {
+                ip(&format!("addr add {address}/32 dev {interface} scope host"));
+            }
+
+            let report = run(Some(&config), Scope::KeepService).await.unwrap();
+            let expected = serving.map(|(address, interface)| CloudAddress {
+                ip: address.parse().unwrap(),
+                interface: interface.to_owned(),
+            });
+            assert_eq!(report.serving, expected);
+            let left = ip("-oneline addr");
+            for (address, _) in serving {
+                assert_eq!(left.matches(&format!("{address}/")).count(), 1, "{left}");
+            }
+            assert!(!left.contains("10.0.1.51/") && !left.contains("10.0.1.60/"), "{left}");
+
+            let report = run(Some(&config), Scope::All).await.unwrap();
+            assert_eq!(
+                report.removed,
+                serving.map(|(address, _)| format!("the address {address}"))
+            );
         });
     }
 
@@ -350,7 +448,7 @@ addresses = [{ kind = "announced", ip = "10.0.1.60" }, { kind = "announced", ip 
     #[test]
     fn cleanup_without_the_capability_is_refused() {
         isolated(Some("-net_admin"), async {
-            assert!(matches!(run(None).await, Err(CleanupError::NotPermitted)));
+            assert!(matches!(run(None, Scope::All).await, Err(CleanupError::NotPermitted)));
 
             // The unit runs this on every node, including a witness.
             assert!(remove_announced(None).await.unwrap().failed.is_empty());

@@ -14,7 +14,7 @@ FOREIGN_TABLE = "inet not_vipward"
 
 
 def cleanup(node: Host, config: Path | None = None, socket: Path | None = None) -> subprocess.CompletedProcess[str]:
-    options = ["--config", config or node.config, "--socket", socket or node.socket]
+    options = ["--all", "--config", config or node.config, "--socket", socket or node.socket]
     command = ["ip", "netns", "exec", node.name, node.binary, "cleanup", *options]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=CLEAN)
 
@@ -24,7 +24,7 @@ def kernel_state(node: Host) -> str:
 
 
 def cleans_up_after_a_crash(lab: Lab, start, valid_config: bool = True) -> None:
-    """Kills the master, and requires that `cleanup` restores its kernel to the state before the first start."""
+    """Kills the master, and requires that `cleanup --all` restores its kernel to the state before the first start."""
     broken = lab.directory / "broken.toml"
     broken.write_text("cluster = ", encoding="ascii")
     original = {}
