@@ -1,4 +1,4 @@
-"""EC2 and Run Command, through the AWS CLI."""
+"""EC2, Parameter Store and Run Command, through the AWS CLI."""
 
 import json
 import os
@@ -120,6 +120,11 @@ class Aws:
 
     def await_termination(self, instance_id: str) -> None:
         self.call("ec2 wait instance-terminated", InstanceIds=[instance_id])
+
+    # --- Parameter Store --------------------------------------------------------------------------
+
+    def parameter_history(self, name: str, *, decrypts: bool) -> list[Json]:
+        return list(self.call("ssm get-parameter-history", Name=name, WithDecryption=decrypts)["Parameters"])
 
     # --- Run Command ------------------------------------------------------------------------------
 

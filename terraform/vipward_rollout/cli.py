@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from . import decisions, state
+from . import cluster_key, decisions, state
 from .aws import Aws
 from .decisions import Action, Step
 from .maintenance import Maintenance
@@ -93,6 +93,8 @@ def roll_out(
     seen = observe(options, cluster, nodes)
     for name in cluster.nodes:
         progress.print(f"  {describe(cluster, seen, name)}")
+    if cluster.key_parameter and (warning := cluster_key.warning(nodes.aws, cluster.key_parameter)):
+        progress.print(f"warning: {warning}")
 
     if options.replace:
         steps = decisions.plan_replacement(cluster, seen, options.files, interrupted)

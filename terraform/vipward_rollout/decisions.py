@@ -420,6 +420,12 @@ def missing_voters(cluster: Cluster, seen: Observation, node: str) -> list[str]:
     return reasons
 
 
+def source_failures(seen: Observation, source: str) -> list[str]:
+    """The checks that only `source` fails, by the reports of the other load balancers."""
+    failures = {status.own_failures[source] for status in seen.statuses.values() if source in status.own_failures}
+    return [f"only {source} {failure}" for failure in sorted(failures)]
+
+
 def termination_obstacles(cluster: Cluster, seen: Observation, node: str) -> list[str]:
     reasons = missing_voters(cluster, seen, node)
     if seen.peers_that_reach(node) and is_site_failing_elsewhere(cluster, seen, node):

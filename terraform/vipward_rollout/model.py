@@ -53,6 +53,8 @@ class Cluster:
     layout: str
     arbiter: str | None
     pulls: bool
+    # The parameter in which the module has stored the cluster key. None if the operator provides it.
+    key_parameter: str | None
 
     @property
     def balancers(self) -> list[str]:
@@ -113,6 +115,8 @@ class Status:
     # The number of connections that this master forwards to each standby, and the longest remaining drain time.
     drains: dict[str, int]
     drain_seconds: int
+    # For each peer, a check or certificate that fails there but not on this node, as the predicate of a sentence.
+    own_failures: dict[str, str]
     # Whether the daemon supports `switchover --accept-drift`, which came with the field `verdict.commands`, after 0.5.0.
     can_accept_drift: bool = False
 

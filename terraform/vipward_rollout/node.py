@@ -195,6 +195,7 @@ def summarize(status: Json) -> Json:
         "can_accept_drift": all("commands" in (group["verdict"] or {}) for group in status["groups"]),
         "defect": defect(status),
         "reachable_peers": [peer["name"] for peer in status["peers"] if any(link["up"] for link in peer["links"])],
+        "own_failures": {peer["name"]: peer["own_failure"] for peer in status["peers"] if peer.get("own_failure")},
         "groups": groups,
         "drains": {drain["node"]: drain["connections"] for drain in status["drains"] if drain["connections"]},
         "drain_seconds": max((drain["left_s"] for drain in status["drains"]), default=0),
@@ -255,6 +256,15 @@ def wait(seconds: int) -> None:
 
     if process.returncode:
         raise Failed(f"`{' '.join(command)}` failed:\n{errors}")
+
+
+def unloaded_edits() -> Json:
+    """Whether `vipward wait` objects to the load balancer's files. Its other conditions fail during a replacement."""
+    result = query("wait", "--timeout", "0s")
+    unmet = {entry["condition"]: entry["message"] for entry in result.get("waiting_for", [])}
+    if "safe" not in result or "daemon" in unmet:
+        return {"problem": "it is unknown whether the load balancer has loaded its files"}
+    return {"problem": printable(unmet["loaded"]) if "loaded" in unmet else None}
 
 
 def is_failing_master(status: Json) -> bool:
@@ -447,6 +457,7 @@ REQUESTS: dict[str, Callable[..., Json | None]] = {
     "probe": probe,
     "resume": resume,
     "switch_over": switch_over,
+    "unloaded_edits": unloaded_edits,
     "wait": wait,
 }
 

@@ -42,7 +42,7 @@ def modules(module: Json) -> Iterator[Json]:
         yield from modules(child)
 
 
-def resources(module: Json, kind: str, name: str) -> dict[str | None, Json]:
+def resources(module: Json, kind: str, name: str) -> dict[str | int | None, Json]:
     """The attributes of a resource's instances, by index."""
     return {
         resource.get("index"): resource["values"]
@@ -102,6 +102,7 @@ def read_cluster(module: Json) -> Cluster:
         layout=node.layout(settings),
         arbiter=node.arbiter(settings),
         pulls=settings.get("consistency", {}).get("repair") == "pull",
+        key_parameter=resources(module, "aws_ssm_parameter", "key").get(0, {}).get("name"),
     )
 
 

@@ -111,6 +111,9 @@ class Rollout:
     def retire(self, node: str) -> None:
         """Returns once the node has no clients."""
         seen = self.require_none(node, decisions.missing_voters)
+        # This spares the node a useless drain. A master's successor is tested after the switchover.
+        if seen.master(self.cluster.groups[0]) != node:
+            self.require_sound_source(node)
 
         if self.cluster.nodes[node].is_witness:
             if standby := decisions.standby_to_pause(self.cluster, seen, node):
@@ -127,6 +130,7 @@ class Rollout:
 
     def terminate(self, node: str, instance: Instance) -> None:
         """Terraform would launch the new instance first, if any dependent resource has `create_before_destroy`."""
+        self.require_sound_source(node)
         self.require_none(node, decisions.termination_obstacles)
         self.require_not_recalled(node)
 
@@ -139,8 +143,31 @@ class Rollout:
         if node in self.maintenance.recalled:
             raise Failure(f"the master has failed while {node} was in maintenance.\n{REPAIR_ADVICE}")
 
-    def require_none(self, node: str, obstacles: Callable[[Cluster, Observation, str], list[str]]) -> Observation:
-        self.progress.announce(node, "checking the other voters")
+    def require_sound_source(self, node: str) -> None:
+        """The new instance would copy a fault of the master's files, or stay quarantined because `sync` refuses them."""
+        if self.files == "master" and not self.cluster.nodes[node].is_witness:
+            self.require_none(node, self.source_obstacles, "the files that the new instance will copy")
+
+    def source_obstacles(self, cluster: Cluster, seen: Observation, node: str) -> list[str]:
+        source = seen.master(cluster.groups[0])
+        if source is None or source not in seen.statuses:
+            return [f"no other node is the master of group {cluster.groups[0].name}"]
+
+        reasons = decisions.source_failures(seen, source)
+        # With two load balancers, only the old instance can show that the master alone fails.
+        if not reasons and seen.peers_that_reach(node):
+            reasons = decisions.source_failures(self.nodes.observe([node]), source)
+        if problem := self.nodes.run(source, "unloaded_edits")["problem"]:
+            reasons.append(problem)
+        return [f"its replacement would copy the files of {source}, but {reason}" for reason in reasons]
+
+    def require_none(
+        self,
+        node: str,
+        obstacles: Callable[[Cluster, Observation, str], list[str]],
+        subject: str = "the other voters",
+    ) -> Observation:
+        self.progress.announce(node, f"checking {subject}")
         for _ in self.progress.attempts(min(SETTLING_SECONDS, self.nodes.timeout)):
             seen = self.observe_others(node)
             if not (reasons := obstacles(self.cluster, seen, node)):

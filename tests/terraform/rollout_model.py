@@ -22,7 +22,7 @@ from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "terraform"))
 from vipward_rollout import cli, node  # noqa: E402
-from vipward_rollout.aws import Command  # noqa: E402
+from vipward_rollout.aws import ApiError, Command  # noqa: E402
 from vipward_rollout.model import Failure, Instance, Json, Unreachable  # noqa: E402
 from vipward_rollout.progress import Progress  # noqa: E402
 from vipward_rollout.terraform import SavedPlan  # noqa: E402
@@ -89,6 +89,9 @@ class Machine:
     pause: str | None = None
     is_new: bool = False
     connections: int = 0
+    # A weighted check that only this node fails, and an edit that its load balancer has not loaded.
+    fails_alone: bool = False
+    has_draft: bool = False
 
 
 class World:
@@ -103,6 +106,8 @@ class World:
         self.previous_release, self.switchover_options = set(), []
         # The caller's resources that change with an instance, and whether one of them has `create_before_destroy`.
         self.followers, self.creates_first = [], False
+        # The KMS key and the value of each version of the cluster key's parameter. None denies access.
+        self.key_versions, self.has_decrypted = [("own", "first")], False
         # The serial number of Terraform's state, and what each saved plan does.
         self.serial, self.saved_plans = 0, {}
         # The result of each command, and the time at which it is available.
@@ -179,6 +184,8 @@ class World:
         template = {"id": "lt", "latest_version": self.template_version}
         resources = [parameter, *(resource("aws_launch_template", "node", name, **template) for name in self.names)]
         resources += [resource("aws_instance", "node", name, id=self.machines[name].id) for name in self.tracked()]
+        resources.append(resource("aws_ssm_parameter", "key", 0))
+        resources[-1]["values"]["name"] = "/vipward/web/key"
         resources += [resource("aws_autoscaling_group", "node", name) for name in self.self_healing]
         return {"values": {"root_module": {"child_modules": [{"address": MODULE, "resources": resources}]}}}
 
@@ -272,6 +279,17 @@ class World:
     def await_termination(self, _instance_id: str) -> None:
         self.take_time("termination")
 
+    # --- Parameter Store --------------------------------------------------------------------------
+
+    def parameter_history(self, _name: str, *, decrypts: bool) -> list[Json]:
+        if self.key_versions is None:
+            raise ApiError("ssm get-parameter-history", "An error occurred (AccessDeniedException)")
+        self.has_decrypted |= decrypts
+        return [
+            {"Version": number, "KeyId": key, "Value": value if decrypts else f"ciphertext {number}"}
+            for number, (key, value) in enumerate(self.key_versions, 1)
+        ]
+
     # --- Run Command ------------------------------------------------------------------------------
 
     def send(self, instance_id: str, request: str, arguments: Json, _seconds: int) -> Command:
@@ -284,7 +302,7 @@ class World:
         if self.machines[name].has_agent:
             result = getattr(self, request)(name, **arguments)
             self.commands[command] = result or {}, time.monotonic() + self.durations.get(request, 0)
-            if request not in ("inspect", "ping"):
+            if request not in ("inspect", "ping", "unloaded_edits"):
                 self.record(request, name)
         return command
 
@@ -340,6 +358,11 @@ class World:
             "can_accept_drift": name not in self.previous_release,
             "defect": "fails a check" if machine.files == FAILS_CHECK else None,
             "reachable_peers": [peer for peer in self.running() if peer != name],
+            "own_failures": {
+                peer: "is failing check site"
+                for peer, other in self.machines.items()
+                if other.fails_alone and name not in (peer, "witness")
+            },
             "groups": groups,
             "drains": {peer: other.connections for peer, other in self.machines.items() if other.connections},
             "drain_seconds": 300,
@@ -372,6 +395,9 @@ class World:
         is_down = any(self.machines[master].files == FAILS_PROBE for master in self.masters.values())
         if is_down or not is_complete or name not in ready or len(ready - {"witness"}) < 2:
             raise Failure("wait has timed out")
+
+    def unloaded_edits(self, name: str) -> Json:
+        return {"problem": "the load balancer has not loaded a change" if self.machines[name].has_draft else None}
 
     def adopt_files(self, name, files, seconds):
         machine = self.machines[name]

@@ -126,6 +126,71 @@ class Refusals(unittest.TestCase):
         self.assertRaisesRegex(Failure, "root module", state.find_cluster, {}, None)
 
 
+class Source(unittest.TestCase):
+    FAULTS = (("fails_alone", "only lb-a is failing check site"), ("has_draft", "has not loaded a change"))
+
+    def test_no_node_is_terminated_if_its_replacement_would_copy_faulty_files(self) -> None:
+        for layout, (fault, text) in itertools.product(LAYOUTS, self.FAULTS):
+            with self.subTest(layout=layout, fault=fault):
+                world = with_image("new", layout)
+                setattr(world.machines["lb-a"], fault, True)
+                self.assertRegex(world.replace("master"), f"would copy the files of lb-a, but .*{text}")
+                self.assertEqual(world.targets("pause") + world.targets("terminate"), [])
+
+    def test_a_fault_that_appears_during_the_drain_returns_the_node_to_service(self) -> None:
+        for (fault, _), (node, source) in itertools.product(self.FAULTS, (("lb-b", "lb-a"), ("lb-a", "lb-b"))):
+            with self.subTest(fault=fault, node=node):
+                world = with_image("new")
+                world.events["pause", node] = lambda world=world, source=source, fault=fault: setattr(
+                    world.machines[source], fault, True
+                )
+                self.assertIn(f"would copy the files of {source}", world.replace("master"))
+                self.assertNotIn(node, world.targets("terminate"))
+                self.assertEqual(world.machines[node].standing, "ready")
+
+    def test_the_files_of_the_image_may_be_the_remedy(self) -> None:
+        world = with_image("new")
+        world.machines["lb-a"].fails_alone = True
+        self.assertEqual(world.replace("image"), "")
+
+    def test_a_dead_standby_is_replaced_unless_the_master_has_a_draft(self) -> None:
+        for has_draft in (False, True):
+            world = with_image("new")
+            world.crash("lb-b")
+            world.machines["lb-a"].has_draft = has_draft
+            self.assertEqual(bool(world.replace("master")), has_draft)
+            self.assertEqual("lb-b" in world.targets("terminate"), not has_draft)
+
+
+class ClusterKey(unittest.TestCase):
+    def output(self, versions: list[tuple[str, str]] | None) -> str:
+        self.world = World()
+        self.world.key_versions = versions
+        self.assertEqual(self.world.roll_out("--yes"), "")
+        return self.world.screen.getvalue()
+
+    def test_the_key_is_unprotected_until_the_last_step_of_a_rotation(self) -> None:
+        versions = [("alias/aws/ssm", "s3cret"), ("own", "s3cret\nnew"), ("own", "new\ns3cret"), ("own", "new\n")]
+        for count in range(1, 5):
+            output = self.output(versions[:count])
+            self.assertEqual("the cluster key is not protected" in output, count < 4)
+            self.assertNotIn("s3cret", output)
+
+    def test_a_key_that_was_ever_stored_without_protection_stays_unprotected(self) -> None:
+        for versions in (
+            [("alias/aws/ssm", "old"), ("own", "old\n")],
+            [("own", "old"), ("alias/aws/ssm", "old\nnew"), ("own", "new\nold"), ("own", "new")],
+        ):
+            self.assertIn("the cluster key is not protected", self.output(versions))
+
+    def test_the_key_of_a_new_cluster_is_not_fetched(self) -> None:
+        self.assertNotIn("cluster key", self.output([("own", "key")]))
+        self.assertFalse(self.world.has_decrypted)
+
+    def test_without_the_permission_the_protection_is_unknown(self) -> None:
+        self.assertRegex(self.output(None), "unknown whether KMS protects .* AccessDeniedException")
+
+
 class Replacement(unittest.TestCase):
     def test_the_default_pass_precedes_the_standby_the_master_and_the_witness(self):
         world = with_image("new")

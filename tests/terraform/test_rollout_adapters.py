@@ -165,6 +165,16 @@ class NodeScript(unittest.TestCase):
         self.assertNotIn("secret", node.sync())
         self.assertEqual(self.commands, ["vipward sync --yes --json"])
 
+    def test_only_the_unloaded_edits_among_the_conditions_of_wait_count(self) -> None:
+        for conditions, problem in (([], None), (["standby"], None), (["standby", "loaded"], "loaded")):
+            unmet = [{"condition": name, "message": name} for name in conditions]
+            self.documents["wait"] = {"safe": not unmet, "waiting_for": unmet}
+            self.assertEqual(node.unloaded_edits(), {"problem": problem})
+
+        for document in ({}, {"safe": False, "waiting_for": [{"condition": "daemon", "message": "-"}]}):
+            self.documents["wait"] = document
+            self.assertIn("unknown", node.unloaded_edits()["problem"])
+
     def test_a_node_is_admitted_only_after_its_checks_pass(self):
         for age in (None, 60000, 0):
             check = {"name": "site", "fatal": False, "comparative": True, "passed_ms_ago": age, "reason": None}
