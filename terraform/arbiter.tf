@@ -7,6 +7,8 @@ locals {
   make_table   = local.arbiter_kind == "dynamodb" && try(var.arbiter.table, null) == null
   bucket       = local.make_bucket ? aws_s3_bucket.arbiter[0].bucket : local.arbiter_kind == "s3" ? var.arbiter.bucket : null
   table        = local.make_table ? aws_dynamodb_table.arbiter[0].name : local.arbiter_kind == "dynamodb" ? var.arbiter.table : null
+
+  arbiter_kms_key_arns = [for arn in var.arbiter[*].kms_key_arn : arn if arn != false]
 }
 
 resource "aws_s3_bucket" "arbiter" {
@@ -34,6 +36,21 @@ resource "aws_s3_bucket_public_access_block" "arbiter" {
   restrict_public_buckets = true
 }
 
+resource "aws_s3_bucket_server_side_encryption_configuration" "arbiter" {
+  count = local.make_bucket ? length(local.arbiter_kms_key_arns) : 0
+
+  bucket = aws_s3_bucket.arbiter[0].id
+  rule {
+    apply_server_side_encryption_by_default {
+      sse_algorithm     = "aws:kms"
+      kms_master_key_id = var.arbiter.kms_key_arn
+    }
+  }
+
+  # The load balancers must be allowed to use the key before S3 encrypts their records with it.
+  depends_on = [aws_iam_role_policy.daemon]
+}
+
 resource "aws_dynamodb_table" "arbiter" {
   # checkov:skip=CKV_AWS_28:An older record must never come back: it would be a vote that was given since.
   # checkov:skip=CKV_AWS_119:DynamoDB encrypts by itself; a key of one's own is one more thing that can refuse a failover.
@@ -45,7 +62,7 @@ resource "aws_dynamodb_table" "arbiter" {
   tags         = local.tags
 
   dynamic "server_side_encryption" {
-    for_each = compact([var.arbiter.kms_key_arn])
+    for_each = local.arbiter_kms_key_arns
     content {
       enabled     = true
       kms_key_arn = server_side_encryption.value

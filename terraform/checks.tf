@@ -261,14 +261,6 @@ check "zones" {
   }
 }
 
-# The key's parameter is made once. Its nodes may decrypt with the key that is named now.
-check "key" {
-  assert {
-    condition     = var.kms_key_arn == null ? true : alltrue([for parameter in aws_ssm_parameter.key : parameter.key_id == var.kms_key_arn])
-    error_message = "The cluster key is still encrypted with a different KMS key, so the nodes would be unable to read it. Re-encrypt it with the new key: aws ssm put-parameter --overwrite --type SecureString --key-id ${coalesce(var.kms_key_arn, "-")} --name ${local.key_parameter} --value \"$(aws ssm get-parameter --with-decryption --query Parameter.Value --output text --name ${local.key_parameter})\""
-  }
-}
-
 # An interface cannot leave its subnet.
 check "subnets" {
   assert {

@@ -79,6 +79,27 @@ resource "aws_ssm_parameter" "configuration" {
 
 # --- the key ------------------------------------------------------------------------------------
 
+locals {
+  makes_kms_key = var.key_parameter == null && var.kms_key_arn == false
+  kms_key_arns  = local.makes_kms_key ? [aws_kms_key.key[0].arn] : var.kms_key_arn == false ? [] : [var.kms_key_arn]
+}
+
+# AWS's key for Parameter Store decrypts for everyone who may read the parameter, such as any instance with the policy
+# AmazonSSMManagedInstanceCore. This key has the default key policy, so it decrypts only for those whom IAM allows.
+resource "aws_kms_key" "key" {
+  # checkov:skip=CKV_AWS_7:Rotation would raise the price, and not encrypt the parameter again.
+  # checkov:skip=CKV2_AWS_64:The default key policy leaves access to IAM.
+  count = local.makes_kms_key ? 1 : 0
+
+  description = "Encrypts the key of the vipward cluster ${local.cluster}"
+  tags        = local.tags
+
+  # Deletes the key last, after the parameter's postcondition has shown that the key is no longer in use.
+  lifecycle {
+    create_before_destroy = true
+  }
+}
+
 # 64 letters and digits: 381 bits, from AWS's random numbers. It exists while Terraform runs.
 ephemeral "aws_secretsmanager_random_password" "key" {
   count = var.key_parameter == null ? 1 : 0
@@ -88,7 +109,8 @@ ephemeral "aws_secretsmanager_random_password" "key" {
 }
 
 # Written once: every plan makes another key, and only a new version would store it. Any other change
-# would send an empty one, which Parameter Store refuses.
+# would send an empty one, which Parameter Store refuses. Encrypting the same key again would not protect it either, because
+# the parameter's earlier versions stay readable.
 resource "aws_ssm_parameter" "key" {
   count = var.key_parameter == null ? 1 : 0
 
@@ -97,10 +119,16 @@ resource "aws_ssm_parameter" "key" {
   type             = "SecureString"
   value_wo         = base64encode(ephemeral.aws_secretsmanager_random_password.key[0].random_password)
   value_wo_version = 1
-  key_id           = var.kms_key_arn
+  key_id           = one(local.kms_key_arns)
   tags             = local.tags
 
   lifecycle {
     ignore_changes = [description, key_id]
+
+    # An alias is accepted, because it names either AWS's key or an operator's key. The module's key has none.
+    postcondition {
+      condition     = strcontains(self.key_id, "alias/") || endswith(one(local.kms_key_arns), self.key_id)
+      error_message = "The cluster key is encrypted with the KMS key ${self.key_id}, so the nodes would be unable to read it after this apply. Keep that KMS key, or first encrypt the parameter with the new one: aws ssm put-parameter --overwrite --type SecureString --key-id NEW_KMS_KEY_ARN --name ${local.key_parameter} --value \"$(aws ssm get-parameter --with-decryption --query Parameter.Value --output text --name ${local.key_parameter})\""
+    }
   }
 }

@@ -34,6 +34,7 @@ resource "aws_autoscaling_group" "node" {
     aws_iam_role_policy.daemon,
     aws_iam_role_policy.login,
     aws_ssm_parameter.configuration,
+    aws_ssm_parameter.imds,
     aws_ssm_parameter.key,
     aws_vpc_endpoint.api,
     aws_vpc_security_group_egress_rule.all,

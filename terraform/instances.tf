@@ -102,6 +102,7 @@ resource "aws_instance" "node" {
     aws_iam_role_policy.daemon,
     aws_iam_role_policy.login,
     aws_ssm_parameter.configuration,
+    aws_ssm_parameter.imds,
     aws_ssm_parameter.key,
     aws_vpc_endpoint.api,
     aws_vpc_security_group_egress_rule.all,
@@ -129,15 +130,23 @@ locals {
     dns_suffix    = data.aws_partition.current.dns_suffix
     configuration = local.configuration_parameter
     key           = local.key_parameter
+    imds          = local.imds_parameter
   }))
   bootstraps = {
     full           = local.bootstrap
     without_repair = replace(local.bootstrap, "/(?m)^# --- automatic repair(?s:.*?)^# ---.*$|^.*_pull_access\\(.*$/", "")
   }
   # Without docstrings, comments and blank lines, and indented with tabs, to leave room for `setup`.
-  compact_bootstraps = {
+  bare_bootstraps = {
     for kind, text in local.bootstraps :
     kind => replace(replace(replace(text, "/(?ms)^( *)\"{3}[A-Z].*?\"{3}$/", "$${1}pass"), "/(?m)^ *(# .*)?\\n|  # .*$/", ""), "    ", "\t")
+  }
+  # Also without type annotations, a default argument, and the spaces around operators. The first group skips strings.
+  python_string = "(\"{3}(?s:.*?)\"{3}|\"(?:[^\"\\\\\\n]|\\\\.)*\")"
+  compact_bootstraps = {
+    for kind, text in local.bare_bootstraps : kind => replace(
+      text, "/${local.python_string}| -> .*(:)|: (?:str\\b|(?:list|dict)\\[[a-z\\[, ]*\\]+)|, check=False| ?([=!|+:]?=|[,:+|]) /", "$1$2$3"
+    )
   }
 
   bare_user_data = templatefile("${path.module}/templates/user-data.sh.tftpl", { bootstrap = local.bootstrap, setup = [], first_boot = false, login = false, tools = true })

@@ -6,6 +6,7 @@
 #   ipv6.tf           what dual-stack clusters need in addition
 #   permissions.tf    a role for each node, with what it needs
 #   configuration.tf  vipward.toml and the key, in Parameter Store; what is wrong, before anything is made
+#   imds.tf           which users of a machine get its role
 #   healing.tf        machines that EC2 replaces by itself
 #   alarms.tf         who hears of trouble
 #   instances.tf      the machines, and what they run first

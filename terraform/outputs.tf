@@ -58,3 +58,8 @@ output "key_parameter" {
   description = "Name of the parameter that contains the cluster key."
   value       = local.key_parameter
 }
+
+output "kms_key_arn" {
+  description = "ARN of the KMS key with which to store a rotated cluster key. It is null if only `key_parameter` is set."
+  value       = one(local.kms_key_arns)
+}

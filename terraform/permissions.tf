@@ -1,5 +1,5 @@
-# A role for each new node. Each node gets what it calls and no more: the bootstrap reads two
-# parameters (and the package, where it is in S3); a balancer moves the addresses of its own groups
+# A role for each new node. Each node gets what it calls and no more: the bootstrap reads the
+# cluster's parameters (and the package, where it is in S3); a balancer moves the addresses of its own groups
 # between the balancers of those groups; a witness calls nothing.
 
 resource "aws_iam_role" "node" {
@@ -52,6 +52,9 @@ resource "aws_iam_role_policy" "bootstrap" {
   name   = "vipward-${local.cluster}-${each.key}-bootstrap"
   role   = local.role_names[each.key]
   policy = data.aws_iam_policy_document.bootstrap.json
+
+  # The nodes keep their access to a KMS key if the parameter's postcondition fails.
+  depends_on = [aws_ssm_parameter.key]
 }
 
 data "aws_iam_policy_document" "bootstrap" {
@@ -59,13 +62,13 @@ data "aws_iam_policy_document" "bootstrap" {
     sid     = "ReadTheConfigurationAndTheKey"
     actions = ["ssm:GetParameters"]
     resources = [
-      for name in [local.configuration_parameter, local.key_parameter] :
+      for name in [local.configuration_parameter, local.key_parameter, local.imds_parameter] :
       "${local.arn_prefix}:ssm:${local.arn_suffix}:parameter/${trimprefix(name, "/")}"
     ]
   }
 
   dynamic "statement" {
-    for_each = var.kms_key_arn == null ? [] : [var.kms_key_arn]
+    for_each = local.kms_key_arns
     content {
       sid       = "DecryptTheKey"
       actions   = ["kms:Decrypt"]
@@ -262,7 +265,7 @@ data "aws_iam_policy_document" "daemon" {
     }
   }
   dynamic "statement" {
-    for_each = local.bucket == null || try(var.arbiter.kms_key_arn, null) == null ? [] : [var.arbiter.kms_key_arn]
+    for_each = local.bucket == null ? [] : local.arbiter_kms_key_arns
     content {
       sid       = "EncryptTheArbitersRecords"
       actions   = ["kms:Decrypt", "kms:GenerateDataKey"]
@@ -278,7 +281,7 @@ data "aws_iam_policy_document" "daemon" {
     }
   }
   dynamic "statement" {
-    for_each = local.table == null || try(var.arbiter.kms_key_arn, null) == null ? [] : [var.arbiter.kms_key_arn]
+    for_each = local.table == null ? [] : local.arbiter_kms_key_arns
     content {
       sid       = "DecryptTheArbitersTable"
       actions   = ["kms:Decrypt"]

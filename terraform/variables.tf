@@ -189,14 +189,15 @@ variable "allocation_ids" {
   }
 }
 
+# The variable kms_key_arn explains the type of that attribute.
 variable "arbiter" {
-  description = "Storage tiebreaker for a two-node cluster. `kind` is `s3` or `dynamodb`. The module creates the bucket or table, unless `bucket` or `table` names an existing one. That name must be known at plan time: use `aws_s3_bucket.x.bucket`, not `.id`. `kms_key_arn` is the customer-managed key that encrypts the bucket or table, if any; the module applies it to its own table, but not to its own bucket. `lease` is the duration of the arbiter's vote."
+  description = "Storage tiebreaker for a two-node cluster. `kind` is `s3` or `dynamodb`. The module creates the bucket or table, unless `bucket` or `table` names an existing one. That name must be known at plan time: use `aws_s3_bucket.x.bucket`, not `.id`. `kms_key_arn` is the customer-managed key that encrypts the bucket or table, if any; the module applies it to the one that it creates. `lease` is the duration of the arbiter's vote."
   type = object({
     kind        = string
     bucket      = optional(string)
     table       = optional(string)
     lease       = optional(string)
-    kms_key_arn = optional(string)
+    kms_key_arn = optional(any, false)
   })
   default = null
 
@@ -352,14 +353,29 @@ variable "key_parameter" {
   }
 }
 
+# The ARN of a key from the same apply is unknown at plan time, and Terraform cannot tell whether an unknown string is null.
+# It can tell that a string is not `false`, so with that default, `count` may depend on whether a key is given.
 variable "kms_key_arn" {
-  description = "ARN of the KMS key that encrypts the cluster key in Parameter Store. With the default AWS-managed key, anyone allowed to call `ssm:GetParameters` can read the cluster key, including instances with the AmazonSSMManagedInstanceCore policy. Set it at the first apply, or if a customer-managed key encrypts `key_parameter`."
-  type        = string
-  default     = null
+  description = "ARN of your own KMS key for the cluster key in Parameter Store. By default, the module creates a KMS key, unless `key_parameter` is set. Required if a customer-managed key encrypts `key_parameter`. If the ARN is the output of a module in the same apply, wrap it in `tostring()`."
+  type        = any
+  default     = false
+  nullable    = false
 
   validation {
-    condition     = var.kms_key_arn == null || can(regex("^arn:[^:]+:kms:[^:]+:[0-9]+:key/", var.kms_key_arn))
+    condition     = var.kms_key_arn == false || can(regex("^arn:[^:]+:kms:[^:]+:[0-9]+:key/", var.kms_key_arn))
     error_message = "kms_key_arn must be a key ARN, such as arn:aws:kms:eu-west-1:111122223333:key/0abc, because IAM policies cannot grant access by alias ARN. Use aws_kms_key.x.arn, or the alias's target_key_arn."
+  }
+}
+
+variable "imds_users" {
+  description = "Names of further local users that may reach the instance metadata service (IMDS) on new nodes, such as `cwagent`. They get the node's role, which can read the cluster key. `root`, `vipward` and `ec2-instance-connect` always have access. A rollout deploys a change."
+  type        = set(string)
+  default     = []
+  nullable    = false
+
+  validation {
+    condition     = alltrue([for user in var.imds_users : can(regex("^[a-zA-Z_][a-zA-Z0-9._-]{0,31}$", user))])
+    error_message = "Each entry of imds_users must be a user's name, with 1 to 32 letters, digits, '.', '-' or '_', that starts with a letter or '_'."
   }
 }
 

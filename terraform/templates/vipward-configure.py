@@ -4,7 +4,8 @@
 vipward's Terraform module runs it at the first boot. Run it again (sudo vipward-configure) on one node after the other when an apply has changed the
 configuration or the package. It does only what is left to do, and a configuration that `vipward check` refuses changes nothing.
 `vipward-configure login` installs the agent of AWS's Session Manager, where the image has none. `vipward-configure alarm TOPIC` is vipward's hook that tells of an
-alarm by SNS. `vipward-configure boot` runs only the boot steps that have not succeeded yet.
+alarm by SNS. `vipward-configure boot` runs only the boot steps that have not succeeded yet. `vipward-configure imds` restricts the instance metadata service
+to a few users.
 
 Python's standard library alone, since nothing else is on every image: hence the few lines that sign a request to AWS.
 """
@@ -131,9 +132,8 @@ def alarm(topic):
     patiently(topic, lambda: ask(signed("sns", endpoint("sns") + "/", urllib.parse.urlencode(form).encode(), headers)), patience=20)
 
 
-def parameters():
-    """What this node is to be, and the cluster's key."""
-    names = [SETTINGS["configuration"], SETTINGS["key"]]
+def read_parameters(*names):
+    """The decrypted values, in the order of the names."""
     headers = {"content-type": "application/x-amz-json-1.1", "x-amz-target": "AmazonSSM.GetParameters"}
     body = json.dumps({"Names": names, "WithDecryption": True}).encode()
     answer = json.loads(ask(signed("ssm", endpoint("ssm") + "/", body, headers)))
@@ -141,7 +141,13 @@ def parameters():
     missing = [name for name in names if name not in values]
     if missing:
         raise NotYet(f"Parameter Store has no {' and no '.join(missing)}")
-    return json.loads(gzip.decompress(base64.b64decode(values[names[0]]))), values[names[1]]
+    return [values[name] for name in names]
+
+
+def parameters():
+    """What this node is to be, and the cluster's key."""
+    configuration, key = read_parameters(SETTINGS["configuration"], SETTINGS["key"])
+    return json.loads(gzip.decompress(base64.b64decode(configuration))), key
 
 
 def patiently(what, action, *arguments, patience=PATIENCE):
@@ -188,6 +194,13 @@ def login():
     unpack(patiently("Session Manager's agent", lambda: ask(urllib.request.Request(url)), patience=0))
     run("systemctl", "enable", "--now", "--quiet", "amazon-ssm-agent")
     say("Session Manager's agent runs: you can log in")
+
+
+def restrict_imds():
+    """Runs the module's imds.sh.tftpl, which has the current users."""
+    script = patiently("the IMDS script", read_parameters, SETTINGS["imds"], patience=30)
+    if subprocess.run(["bash", "-c", *script], check=False).returncode != 0:
+        sys.exit("vipward-configure: the IMDS script failed")
 
 
 def install(package):
@@ -369,6 +382,12 @@ def configure():
     package = wanted["package"] or default_package(wanted.get("default_packages", {}))
     upgraded = package and install(package)
     check(wanted["configuration"])
+    # Only a first boot installs the restriction. An earlier module has no script, which must not prevent a rollback.
+    if os.path.exists("/etc/systemd/system/vipward-imds.service"):
+        try:
+            restrict_imds()
+        except SystemExit as end:
+            print(end.code)
     disable_network_refresh(wanted.get("secondary_ip_nodes", []))
     granted = set_capabilities(wanted["kernel_addresses"])
     granted |= set_pull_access(pulled_patterns(wanted["configuration"]))
@@ -403,10 +422,12 @@ def main():
         sys.exit("vipward-configure: run it as root: sudo vipward-configure")
     if sys.argv[1:] == ["login"]:
         return login()
+    if sys.argv[1:] == ["imds"]:
+        return restrict_imds()
     if sys.argv[1:] == ["boot"]:
         sys.exit(0 if run_steps() else 1)
     if sys.argv[1:]:
-        sys.exit("vipward-configure: it takes no argument but `boot`, `login` and `alarm TOPIC`")
+        sys.exit("vipward-configure: it takes no argument but `boot`, `imds`, `login` and `alarm TOPIC`")
     if not IN_STEP:
         run_steps(skip=NODE_STEP)
     try:

@@ -108,6 +108,38 @@ run "setup_with_windows_line_ends" {
   }
 }
 
+# These lengths are those of release 0.6.0, rounded up. The launch template refuses user data that is too long.
+run "the_longest_setups_still_fit" {
+  command = plan
+  variables {
+    nodes = {
+      lb-a    = { subnet_id = "subnet-a", setup = substr(join("", [for number in range(400) : sha256(number)]), 0, 18250) }
+      lb-b    = { subnet_id = "subnet-b" }
+      witness = { subnet_id = "subnet-c", role = "witness", setup = substr(join("", [for number in range(400) : sha256(number)]), 0, 18590) }
+    }
+  }
+  assert {
+    condition     = alltrue([for name in ["lb-a", "witness"] : length(aws_launch_template.node[name].user_data) > 21500])
+    error_message = "The user data is not near the limit."
+  }
+}
+
+run "the_longest_setups_still_fit_with_automatic_repair" {
+  command = plan
+  variables {
+    configuration = "[consistency]\nrepair = 'pull'"
+    nodes = {
+      lb-a    = { subnet_id = "subnet-a", setup = substr(join("", [for number in range(400) : sha256(number)]), 0, 17090) }
+      lb-b    = { subnet_id = "subnet-b" }
+      witness = { subnet_id = "subnet-c", role = "witness", setup = substr(join("", [for number in range(400) : sha256(number)]), 0, 17420) }
+    }
+  }
+  assert {
+    condition     = alltrue([for name in ["lb-a", "witness"] : length(aws_launch_template.node[name].user_data) > 21500])
+    error_message = "The user data is not near the limit."
+  }
+}
+
 run "people_log_in_by_session_manager" {
   command = plan
   variables {
@@ -260,6 +292,80 @@ run "a_key_for_the_arbiters_table" {
   assert {
     condition     = contains(flatten([for statement in data.aws_iam_policy_document.daemon["lb-a"].statement : tolist(statement.resources)]), var.arbiter.kms_key_arn)
     error_message = "The load balancers may not use the key."
+  }
+}
+
+run "a_key_for_the_arbiters_bucket" {
+  command = plan
+  variables {
+    nodes   = { lb-a = { subnet_id = "subnet-a" }, lb-b = { subnet_id = "subnet-b" } }
+    groups  = { web = { priority = { lb-a = 200, lb-b = 100 } } }
+    arbiter = { kind = "s3", kms_key_arn = "arn:aws:kms:eu-west-1:111122223333:key/0abc" }
+  }
+  assert {
+    condition     = one(one(aws_s3_bucket_server_side_encryption_configuration.arbiter[0].rule).apply_server_side_encryption_by_default).kms_master_key_id == var.arbiter.kms_key_arn
+    error_message = "The bucket does not use the key."
+  }
+}
+
+run "a_null_key_leaves_the_bucket_and_a_given_parameter_alone" {
+  command = plan
+  variables {
+    nodes       = { lb-a = { subnet_id = "subnet-a" }, lb-b = { subnet_id = "subnet-b" } }
+    groups      = { web = { priority = { lb-a = 200, lb-b = 100 } } }
+    arbiter     = { kind = "s3", kms_key_arn = tostring(null) }
+    kms_key_arn = tostring(null)
+  }
+  assert {
+    condition     = length(aws_s3_bucket_server_side_encryption_configuration.arbiter) + length(aws_kms_key.key) == 0 && output.kms_key_arn == null
+    error_message = "The module creates a resource that was not requested."
+  }
+}
+
+run "the_module_creates_a_kms_key" {
+  command = plan
+  variables {
+    key_parameter = null
+  }
+  override_resource {
+    target          = aws_kms_key.key
+    override_during = plan
+    values          = { arn = "arn:aws:kms:eu-west-1:111122223333:key/0new" }
+  }
+  assert {
+    condition     = aws_ssm_parameter.key[0].key_id == aws_kms_key.key[0].arn && output.kms_key_arn == aws_kms_key.key[0].arn
+    error_message = "The parameter does not use the key."
+  }
+  assert {
+    condition     = one([for statement in jsondecode(data.aws_iam_policy_document.bootstrap.json).Statement : statement.Resource if statement.Action == "kms:Decrypt"]) == aws_kms_key.key[0].arn
+    error_message = "The nodes may not use the key."
+  }
+}
+
+run "a_given_kms_key_replaces_that_of_the_module" {
+  command = plan
+  variables {
+    key_parameter = null
+    kms_key_arn   = "arn:aws:kms:eu-west-1:111122223333:key/0abc"
+  }
+  assert {
+    condition     = length(aws_kms_key.key) == 0 && aws_ssm_parameter.key[0].key_id == var.kms_key_arn
+    error_message = "The module does not use the given key alone."
+  }
+}
+
+run "further_users_of_imds" {
+  command = plan
+  variables {
+    imds_users = ["cwagent"]
+  }
+  assert {
+    condition     = strcontains(nonsensitive(aws_ssm_parameter.imds[0].value), "getent passwd cwagent ec2-instance-connect root vipward |")
+    error_message = "The script does not admit exactly these users."
+  }
+  assert {
+    condition     = alltrue([for text in local.user_data : strcontains(text, "vipward-configure imds >")]) && !strcontains(output.bootstrap, "vipward-configure imds >")
+    error_message = "IMDS must be restricted on every new node, and on no existing one."
   }
 }
 

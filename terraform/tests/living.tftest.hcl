@@ -130,6 +130,9 @@ override_resource {
   target = aws_ssm_parameter.configuration
 }
 override_resource {
+  target = aws_ssm_parameter.imds
+}
+override_resource {
   target = aws_vpc_endpoint.api
 }
 override_resource {

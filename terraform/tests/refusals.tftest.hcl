@@ -251,6 +251,14 @@ run "the_alias_of_a_kms_key" {
   expect_failures = [var.kms_key_arn]
 }
 
+run "an_imds_user_that_is_no_name" {
+  command = plan
+  variables {
+    imds_users = ["www-data nobody"]
+  }
+  expect_failures = [var.imds_users]
+}
+
 run "the_arn_of_the_key_parameter" {
   command = plan
   variables {

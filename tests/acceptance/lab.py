@@ -141,6 +141,9 @@ class Lab:
             (client("ssm").describe_parameters, "Parameters", "Name"), (client("s3").list_buckets, "Buckets", "Name"),
         ):  # fmt: skip
             found |= {item[name] for item in call()[key]}
+        kms = client("kms")
+        keys = [kms.describe_key(KeyId=key["KeyId"])["KeyMetadata"] for key in kms.list_keys()["Keys"]]
+        found |= {key["KeyId"] for key in keys if key["KeyManager"] == "CUSTOMER" and key["KeyState"] == "Enabled"}
         return found | set(self.gateway.scaling.groups) | self.gateway.sessions
 
 

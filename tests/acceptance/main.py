@@ -62,7 +62,7 @@ def main() -> int:
     lab = Lab(
         directory,
         logs,
-        "ec2,s3,s3control,sts,iam,ssm,secretsmanager" + (",sns,sqs,cloudwatch" if has_alarms else ""),
+        "ec2,s3,s3control,sts,iam,ssm,kms,secretsmanager" + (",sns,sqs,cloudwatch" if has_alarms else ""),
     )
     add_bystanders(lab)
     failed = 0

@@ -79,6 +79,7 @@ class Vpc:
         self.parameter: dict[str, Any] = json.loads(
             gzip.decompress(base64.b64decode((rendered / "parameter").read_text()))
         )
+        self.imds_script = (rendered / "imds").read_text()
         if package:
             # The example was planned with a placeholder.
             self.parameter["package"]["sha256"] = hashlib.sha256(package.read_bytes()).hexdigest()
@@ -251,9 +252,9 @@ class Vpc:
         if request.method == "POST":
             names = json.loads(request.body)["Names"]
             packed = base64.b64encode(gzip.compress(json.dumps(self.parameter).encode())).decode()
-            return json.dumps(
-                {"Parameters": [{"Name": names[0], "Value": packed}, {"Name": names[1], "Value": self.key}]}
-            ).encode()
+            values = {"configuration": packed, "key": self.key, "imds": self.imds_script}
+            found = [{"Name": name, "Value": values[name.rpartition("/")[2]]} for name in names]
+            return json.dumps({"Parameters": found}).encode()
         if self.package and request.path.endswith(".deb"):
             return self.package.read_bytes()
 

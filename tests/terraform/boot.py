@@ -35,13 +35,19 @@ def render(setup: list[str], environment: dict[str, str]) -> str:
 
 
 def statements(source: str) -> str:
-    """The program without its settings, comments and docstrings."""
+    """The program without its settings, comments, docstrings, annotations and the default value of `check`."""
     tree = ast.parse(
-        re.sub(r"(?m)^SETTINGS = .*$", "", source), feature_version=(3, 9)
+        re.sub(r"(?m)^SETTINGS ?=.*$", "", source), feature_version=(3, 9)
     )  # Amazon Linux 2023 has Python 3.9.
     for node in ast.walk(tree):
         if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef) and ast.get_docstring(node):
             node.body[0] = ast.Pass()
+        if isinstance(node, ast.FunctionDef):
+            node.returns = None
+        if isinstance(node, ast.arg):
+            node.annotation = None
+        if isinstance(node, ast.Call) and ast.unparse(node.func) == "subprocess.run":
+            node.keywords = [keyword for keyword in node.keywords if ast.unparse(keyword) != "check=False"]
     return ast.dump(tree)
 
 
@@ -57,4 +63,4 @@ def faults(rendered: Path, environment: dict[str, str]) -> Iterator[tuple[str, s
     data = (rendered / "minimal/user-data-lb-a").read_bytes()
     compact = heredoc((data if data.startswith(b"#!") else gzip.decompress(data)).decode(), "END_OF_VIPWARD_CONFIGURE")
     same = statements(compact) == statements((TEMPLATES / "vipward-configure.py").read_text())
-    yield "the user data omits only the comments of vipward-configure", "" if same else f"the script is:\n{compact}"
+    yield "the user data omits nothing that vipward-configure executes", "" if same else f"the script is:\n{compact}"

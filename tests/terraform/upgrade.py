@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Upgrades the module from earlier commits with a saved plan, on LocalStack. No instance may be stopped, changed or replaced, and
-no Elastic IP may get a different private address, either in the upgrade or in later edits.
+"""Upgrades the module from earlier commits with a saved plan, on LocalStack. No instance may be stopped, changed or replaced, the
+cluster key may not be rewritten, and no Elastic IP may get a different private address, either in the upgrade or in later edits.
 
     tests/terraform/upgrade.py [COMMIT...]
     tests/terraform/upgrade.py --prepare
@@ -24,12 +24,16 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "terraform"))
+from vipward_rollout import cluster_key  # noqa: E402
+
 apply = SimpleNamespace(**runpy.run_path(str(Path(__file__).with_name("apply")), run_name="apply"))
 judged, must = apply.judged, apply.must
 
-COMMITS = ["052b93fb", "f5ffcf2", "797e796", "41a9ede", "dbf1fc0", "970e6c9e"]
+COMMITS = ["e71af961", "052b93fb", "f5ffcf2", "797e796", "41a9ede", "dbf1fc0", "970e6c9e"]
 # Its ID in localstack/images.json.
 DEBIAN_12 = "ami-0de12000000000000"
+KEY = "/vipward/web-prod/key"
 
 
 def nodes(commit: str) -> dict[str, dict[str, str]]:
@@ -63,6 +67,18 @@ def template_images(world: Any) -> set[str]:
     return {version.findtext(".//imageId") for version in versions}
 
 
+def call(service: str, target: str, **parameters: object) -> Any:
+    script = apply.bootstrap("web-prod")
+    headers = {"content-type": "application/x-amz-json-1.1", "x-amz-target": target}
+    request = script["signed"](service, f"{apply.ENDPOINT}/", json.dumps(parameters).encode(), headers)
+    return json.loads(script["ask"](request))
+
+
+def parameter_versions() -> dict[str, int]:
+    listed = call("ssm", "AmazonSSM.DescribeParameters", MaxResults=50)["Parameters"]
+    return {parameter["Name"]: parameter["Version"] for parameter in listed}
+
+
 def upgrade(commit: str, terraform: Any) -> None:
     """The root module is the commit's own example `minimal`."""
     module, world = terraform.module, apply.World(apply.Ec2(apply.ENDPOINT, apply.REGION))
@@ -87,7 +103,7 @@ def upgrade(commit: str, terraform: Any) -> None:
         "" if covered else f"{plain[:2]!r}; {len(compressed)} bytes of {compressed[:2]!r}",
     )
 
-    bound = bindings()
+    bound, versions, images = bindings(), parameter_versions(), template_images(world)
     apply.install_current_module(module)
     judged(
         "the upgrade's plan changes no instance, and replaces nothing",
@@ -96,9 +112,20 @@ def upgrade(commit: str, terraform: Any) -> None:
     must(terraform, "apply", "saved")
     plan = must(terraform, "plan", "-input=false")
     judged("the next plan is empty", "" if "No changes." in plan else plan)
-    judged("the launch templates keep Debian 12", "" if template_images(world) == {DEBIAN_12} else "they do not")
+    expected = images if commit == "e71af961" else {DEBIAN_12}
+    judged(
+        "the launch templates keep their Debian release", "" if template_images(world) == expected else "they do not"
+    )
     judged("the upgrade rebinds no Elastic IP", "" if bindings() == bound else f"{bound} became {bindings()}")
 
+    # The configuration of an earlier release may change.
+    kept = versions if commit == "e71af961" else {KEY: versions[KEY]}
+    rewritten = kept.items() - parameter_versions().items()
+    judged(f"the upgrade rewrites none of {len(kept)} parameters", ", ".join(name for name, _ in rewritten))
+
+    if commit == "e71af961":
+        rotate_cluster_key(terraform)
+        replace_kms_key(terraform)
     if commit == "f5ffcf2":
         edit_elastic_ips(terraform, world)
         edit_security_group(terraform)
@@ -145,6 +172,53 @@ def upgrade(commit: str, terraform: Any) -> None:
         "a saved plan keeps a new instance with the largest user data",
         "" if instances(world) == replaced else "an instance has changed",
     )
+
+
+def module_kms_key(terraform: Any) -> str:
+    resources = json.loads((terraform.module / "terraform.tfstate").read_text())["resources"]
+    (key,) = [entry for entry in resources if entry["type"] == "aws_kms_key" and "module" in entry]
+    return str(key["instances"][0]["attributes"]["arn"])
+
+
+def store_cluster_key(text: str, kms_key: str) -> None:
+    call("ssm", "AmazonSSM.PutParameter", Name=KEY, Value=text, Type="SecureString", KeyId=kms_key, Overwrite=True)
+
+
+def rotate_cluster_key(terraform: Any) -> None:
+    def history(name: str, *, decrypts: bool) -> Any:
+        return call("ssm", "AmazonSSM.GetParameterHistory", Name=name, WithDecryption=decrypts)["Parameters"]
+
+    aws: Any = SimpleNamespace(parameter_history=history)
+    old, new = apply.parameter("web-prod")[1], base64.b64encode(bytes(range(48))).decode()
+    warnings = [cluster_key.warning(aws, KEY)]
+    for lines in ([old, new], [new, old], [new]):
+        store_cluster_key("\n".join(lines), module_kms_key(terraform))
+        warnings.append(cluster_key.warning(aws, KEY))
+
+    is_right = all("is not protected" in (text or "") for text in warnings[:-1]) and not warnings[-1]
+    judged("a rollout reports the unprotected key until its rotation is complete", "" if is_right else str(warnings))
+    plan = must(terraform, "plan", "-input=false")
+    judged("the plan is empty after the rotation", "" if "No changes." in plan else plan)
+
+
+def replace_kms_key(terraform: Any) -> None:
+    """The operator's key is created in the same apply, so its ARN is unknown in the plan."""
+    root, former = terraform.module, module_kms_key(terraform)
+    (root / "own.tf").write_text('resource "aws_kms_key" "own" {}\noutput "own" { value = aws_kms_key.own.arn }\n')
+    (root / "own_override.tf").write_text('module "vipward" { kms_key_arn = aws_kms_key.own.arn }\n')
+
+    def state() -> str:
+        return str(call("kms", "TrentService.DescribeKey", KeyId=former)["KeyMetadata"]["KeyState"])
+
+    code, output = terraform.run("apply", "-no-color", "-input=false", "-auto-approve")
+    is_refused = code and "NEW_KMS_KEY_ARN" in output and state() == "Enabled"
+    judged(
+        "the module's KMS key is not deleted while it is in use", "" if is_refused else f"{state()}\n{output[-3000:]}"
+    )
+
+    store_cluster_key(apply.parameter("web-prod")[1], json.loads(terraform.run("output", "-json")[1])["own"]["value"])
+    must(terraform, "apply", "-input=false", "-auto-approve")
+    judged("it is deleted afterwards", "" if state() == "PendingDeletion" else state())
 
 
 def set_elastic_ips(root: Path, *names: str) -> None:

@@ -1,13 +1,15 @@
 """Finds and deletes a run's resources without Terraform's state, which may be incomplete after an interruption.
 
-A resource belongs to the run only if it has the run's tag (EC2), or the run's random ID in its name (other services,
-where tagging can be a separate call).
+A resource belongs to the run only if it has the run's tag (EC2), or the run's random ID in its name or description (other
+services, where tagging can be a separate call).
 """
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
+
+from botocore.exceptions import ClientError
 
 from .aws import TAG, Aws, filters
 from .workspace import Identity
@@ -54,7 +56,7 @@ class Resource:
 class Inventory:
     def __init__(self, aws: Aws, identity: Identity) -> None:
         self.aws, self.run = aws, identity.run
-        self.finders = [self.ec2, self.iam, self.parameters, self.buckets]
+        self.finders = [self.ec2, self.iam, self.parameters, self.kms_keys, self.buckets]
         # Other layouts do not require permissions for these services.
         if "healing" in identity.layouts:
             self.finders.insert(0, self.scaling_groups)
@@ -135,6 +137,22 @@ class Inventory:
         ):
             if (name := parameter["Name"]).startswith(prefix):
                 yield Resource("parameter", name, [partial(self.aws["ssm"].delete_parameter, Name=name)])
+
+    def kms_keys(self) -> Iterator[Resource]:
+        """KMS deletes a key only after a waiting period, for which it does not charge."""
+        kms = self.aws["kms"]
+        for listed in self.aws.all("kms", "list_keys", "Keys"):
+            try:
+                key = kms.describe_key(KeyId=listed["KeyId"])["KeyMetadata"]
+            except ClientError as error:
+                # The policy of somebody else's key may exclude these credentials. The module's key has the default policy.
+                if error.response["Error"]["Code"] == "AccessDeniedException":
+                    continue
+                raise
+
+            if self.run in key.get("Description", "") and key["KeyState"] != "PendingDeletion":
+                delete = partial(kms.schedule_key_deletion, KeyId=key["KeyId"], PendingWindowInDays=7)
+                yield Resource("KMS key", key["KeyId"], [delete])
 
     def buckets(self) -> Iterator[Resource]:
         for bucket in self.aws.all("s3", "list_buckets", "Buckets"):
