@@ -89,7 +89,7 @@ fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balance
         ),
         (
             "verifies clients with",
-            files.client_verification().collect(),
+            files.client_trust.difference(&files.server_certificates).collect(),
             ", so the nodes can trust different clients",
             false,
         ),

@@ -1,5 +1,7 @@
 //! The access to files that the systemd service has, so that a command can test it before the daemon runs.
 
+mod read_access;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,6 +12,8 @@ use vipward_discovery::is_private;
 use vipward_host::consistency::{Settings, unreadable_files};
 use vipward_manifest::pull::SANDBOXED;
 use vipward_manifest::{Accounts, Locator, Manifest, Patterns, exclusion, toml_string};
+
+pub(crate) use self::read_access::ReadAccess;
 
 /// The user in the shipped unit.
 pub(crate) const SERVICE_USER: &str = "vipward";

@@ -1,5 +1,6 @@
 //! `init`, `import`, `check --cloud` and `status` beside a real nginx or HAProxy, on a LAN in a network namespace.
 
+mod access;
 mod certificates;
 mod comparative;
 mod files;
@@ -357,7 +358,7 @@ fn a_private_file_is_excluded_only_if_it_is_not_used() {
             &file,
             &["digest_only = [\"ROOT/conf/main\", \"ROOT/conf/users\"]", "\"!ROOT/conf/notes\""],
         );
-        node.assert_has(&output, &["cannot read ROOT/conf/main", "read-files.conf"]);
+        node.assert_has(&output, &["ROOT/out/read-files.conf"]);
         for used in ["!ROOT/conf/main", "!ROOT/conf/users"] {
             assert!(!file.contains(&node.expand(used)), "{file}");
         }

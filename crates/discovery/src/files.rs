@@ -6,6 +6,8 @@ use std::path::{Component, Path, PathBuf};
 use glob::{MatchOptions, Pattern};
 use vipward_sys::file::Links;
 
+use crate::view::View;
+
 /// The rules of glob(3), which nginx uses.
 pub(crate) const SHELL_RULES: MatchOptions = MatchOptions {
     case_sensitive: true,
@@ -37,9 +39,11 @@ pub struct Files {
     pub backend_trust: BTreeSet<PathBuf>,
     /// The CA certificates and revocation lists among them that decide which clients may connect.
     pub client_trust: BTreeSet<PathBuf>,
+    /// The revocation lists among them, for clients and for backends.
+    pub revocation_lists: BTreeSet<PathBuf>,
     /// The files that take effect without a reload, such as nginx's password files.
     pub referenced: BTreeSet<PathBuf>,
-    /// The unit's environment files that define a variable of the configuration, or are unreadable and may do so.
+    /// The environment files of HAProxy's unit.
     pub environment: BTreeSet<PathBuf>,
     /// The shell patterns of logs, sockets and state files.
     pub written: BTreeSet<String>,
@@ -78,6 +82,14 @@ impl Files {
     /// The directories in which the patterns of `includes` start.
     pub fn included_directories(&self) -> impl Iterator<Item = PathBuf> {
         self.includes.iter().map(|pattern| split_pattern(pattern).0)
+    }
+
+    /// The paths that one of `includes` matches now; `None` if a directory cannot be listed. Blocks.
+    #[must_use]
+    pub fn included_by(pattern: &str) -> Option<Vec<PathBuf>> {
+        let mut is_complete = true;
+        let paths = View::default().expand(pattern, |_, _| is_complete = false);
+        is_complete.then_some(paths)
     }
 
     /// Whether the load balancer writes to `path`.

@@ -4,10 +4,10 @@
 //! software's name. Elsewhere, vipward compares the included files, password files, maps, ACL lists, HAProxy's error
 //! pages, and scripts that a directive names. A wildcard include also covers files that are added later.
 //!
-//! CA bundles and revocation lists that verify clients are compared wherever they are, unless the file is also a server
-//! certificate. nginx's `ssl_trusted_certificate` counts only with `ssl_verify_client` and without `ssl_stapling`.
-//! Those that verify backends are compared if they are world-readable and in the compared directory. `init` writes `!!`
-//! exemptions for up to eight directories.
+//! Revocation lists, CA bundles that verify clients and HAProxy's environment files are compared wherever they are, and
+//! only by their hashes, unless the file is also a server certificate. nginx's `ssl_trusted_certificate` counts only with
+//! `ssl_verify_client` and without `ssl_stapling`. CA bundles that verify backends are compared if they are world-readable
+//! and in the compared directory. `init` writes `!!` exemptions for up to eight directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -87,17 +87,24 @@ impl Files {
         }
 
         let compared = Patterns::parse(&patterns.patterns()).unwrap_or_default();
-        patterns.digest_only = combine(self.private_patterns(&compared.with_links(self.links)));
+        let mut hashed = self.private_patterns(&compared.with_links(self.links));
+
+        // A link's target is compared too, and has the same content.
+        let with_target = |path: &PathBuf| path.canonicalize().into_iter().chain([path.clone()]);
+        hashed
+            .extend(self.hashed_inputs().flat_map(with_target).map(|path| literal_pattern(&path)));
+        patterns.digest_only = combine(hashed);
     }
 
     /// The files that determine what the load balancer serves, except its own keys and certificates.
     pub fn inputs(&self) -> impl Iterator<Item = &PathBuf> {
-        self.parsed.iter().chain(&self.referenced).chain(self.client_verification())
+        self.parsed.iter().chain(&self.referenced).chain(self.hashed_inputs())
     }
 
-    /// The files that verify clients, except any that is also a server certificate.
-    pub fn client_verification(&self) -> impl Iterator<Item = &PathBuf> {
-        self.client_trust.difference(&self.server_certificates)
+    /// The inputs whose content is never transmitted, whatever their permissions.
+    fn hashed_inputs(&self) -> impl Iterator<Item = &PathBuf> {
+        let trust = self.client_trust.union(&self.revocation_lists);
+        trust.filter(|path| !self.server_certificates.contains(*path)).chain(&self.environment)
     }
 
     /// The `!!` patterns of the configuration that the patterns `texts` exclude, such as `ssl/clients.pem`. Blocks.

@@ -11,24 +11,38 @@ use std::process::Command;
 use vipward_sys::file::{Links, read_regular};
 use vipward_sys::procfs;
 
+use crate::Proxy;
+
 /// The variables that the process's service defines, except those in unreadable files. Blocks.
 pub(crate) fn read(pid: i32) -> BTreeMap<String, String> {
-    from_properties(&properties(pid))
+    from_properties(&procfs::service(pid).map(|unit| properties(&unit)).unwrap_or_default())
 }
 
-/// The service's environment files that define one of the variables in `names`, or that cannot be read. Blocks.
-pub(crate) fn files_defining(pid: i32, names: &BTreeSet<String>) -> BTreeSet<PathBuf> {
-    let may_define = |path: &&Path| match read_regular(path, Links::Follow) {
-        Ok(text) => text.lines().filter_map(assignment).any(|(name, _)| names.contains(&name)),
-        Err(_) => path.exists(),
+/// The environment files of the process's service. `variables` are those that the configuration uses. Blocks.
+pub(crate) fn files_of(pid: i32, variables: &BTreeSet<String>) -> BTreeSet<PathBuf> {
+    let Some(unit) = procfs::service(pid) else { return BTreeSet::new() };
+    relevant_files(&unit, &properties(&unit), variables)
+}
+
+/// All existing files count in the load balancer's own unit, because they can also set its arguments. A manually started
+/// process stays in the unit of its parent, such as cron.service, so there a file must be able to define a variable.
+pub(crate) fn relevant_files(
+    unit: &str,
+    properties: &str,
+    variables: &BTreeSet<String>,
+) -> BTreeSet<PathBuf> {
+    let may_define = |path: &Path| match read_regular(path, Links::Follow) {
+        Ok(text) => text.lines().filter_map(assignment).any(|(name, _)| variables.contains(&name)),
+        Err(_) => !variables.is_empty(),
     };
-    files(&properties(pid)).filter(may_define).map(Path::to_owned).collect()
+
+    let is_own_unit = Proxy::suggested_by(unit).is_some();
+    let existing = files(properties).filter(|path| path.try_exists().unwrap_or(true));
+    existing.filter(|path| is_own_unit || may_define(path)).map(Path::to_owned).collect()
 }
 
-fn properties(pid: i32) -> String {
-    let Some(unit) = procfs::service(pid) else { return String::new() };
-
-    let arguments = ["show", "--property=Environment,EnvironmentFiles", "--", &unit];
+fn properties(unit: &str) -> String {
+    let arguments = ["show", "--property=Environment,EnvironmentFiles", "--", unit];
     let output = Command::new("systemctl").args(arguments).output();
     output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }

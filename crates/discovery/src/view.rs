@@ -115,6 +115,7 @@ impl View {
             unlisted_certificates: files.unlisted_certificates.clone(),
             backend_trust: paths(&files.backend_trust),
             client_trust: paths(&files.client_trust),
+            revocation_lists: paths(&files.revocation_lists),
             referenced: paths(&files.referenced),
             environment: BTreeSet::new(),
             written: patterns(&files.written),

@@ -47,6 +47,12 @@ impl Accounts {
         self.users.names.get(&uid).map(|name| &**name)
     }
 
+    /// The name of the first group with this ID.
+    #[must_use]
+    pub fn group_name(&self, gid: u32) -> Option<&str> {
+        self.groups.names.get(&gid).map(|name| &**name)
+    }
+
     /// The user as a manifest records it: by name, or by ID if it has no name.
     pub(crate) fn user_label(&self, uid: u32) -> Arc<str> {
         self.users.label(uid)

@@ -8,6 +8,7 @@ mod accounts;
 mod applied;
 mod compare;
 mod content;
+mod content_hashes;
 mod digest;
 mod entry;
 mod exclusions;
@@ -35,6 +36,7 @@ pub use accounts::Accounts;
 pub use applied::Load;
 pub use compare::*;
 pub use content::{ContentError, content};
+pub use content_hashes::{ContentHash, ContentHasher};
 pub use digest::ParseHashError;
 pub use entry::*;
 pub use exclusions::{
@@ -45,6 +47,7 @@ pub use external::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, Shared
 pub use loaded_by::{LoadedBy, is_template};
 pub use locator::Locator;
 pub use main_process::MainProcess;
+pub use mask::has_word;
 pub use normalise::{Hasher, MAX_IGNORED_LINE_LENGTH, Rules, Variables};
 pub use patterns::Patterns;
 pub use printable::*;

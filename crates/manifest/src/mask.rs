@@ -57,6 +57,12 @@ pub(crate) fn replace<'l>(
     Cow::Owned(replaced)
 }
 
+/// Whether `text` contains a node's name or address in a form that an `{{only:...}}` variable would hide.
+#[must_use]
+pub fn has_word(text: &str, value: &str) -> bool {
+    text.match_indices(value).any(|(offset, _)| occurs_at(text.as_bytes(), offset, value))
+}
+
 /// Whether `value` occurs at this offset as a whole word: 10.0.1.1 does not occur in 10.0.1.11.
 pub(crate) fn occurs_at(line: &[u8], at: usize, value: &str) -> bool {
     let Some(rest) = line.get(at..).and_then(|rest| rest.strip_prefix(value.as_bytes())) else {

@@ -33,7 +33,7 @@ use crate::{Entry, EntryName, FileFacts, Hash, LoadedBy, Locator, Manifest};
 const LIMITS: Limits = Limits { files: 20_000, bytes: 1 << 30 };
 /// A file that changed within this period is reread by the next scan. File timestamps are coarse and mark the start
 /// of a write, so such a file can change again without a new timestamp.
-const SETTLE_PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const SETTLE_PERIOD: Duration = Duration::from_secs(1);
 /// The number of changed files above which a second thread is worth starting.
 const PARALLEL_THRESHOLD: usize = 64;
 

@@ -9,11 +9,11 @@ use vipward_transport::Keys;
 use super::files::{self, NewFile};
 use super::token::Token;
 use super::tracking_table;
-use super::{Failure, instance_ids, restart, site, system};
+use super::{Failure, access, instance_ids, restart, site, system};
 use crate::cli::prerequisites::{POLICY_FILE, SCRIPT_FILE};
 use crate::cli::{block_on, print};
 use crate::daemon::{self, NodeIdentity};
-use crate::site::service_unit::SERVICE_USER;
+use crate::site::service_unit::{ReadAccess, SERVICE_USER};
 
 pub(super) const CONFIG_FILE: &str = "vipward.toml";
 pub(super) const KEY_FILE: &str = "cluster.key";
@@ -111,7 +111,13 @@ impl Target {
             Self::Node { service_user } => (Some(self.identify(&config)?), Some(*service_user)),
             Self::Directory(_) => (None, None),
         };
-        let examination = node.as_ref().map(site::examine).transpose()?.unwrap_or_default();
+        let access = match &node {
+            Some(node) => access::to_grant(&config, node.me, token.access.as_ref())
+                .map_err(Failure::Failed)?,
+            None => token.access.clone().unwrap_or(ReadAccess::NONE),
+        };
+        let examination = node.as_ref().map(|node| site::examine(node, &access));
+        let examination = examination.transpose()?.unwrap_or_default();
 
         let key =
             NewFile { path: self.path(KEY_FILE), contents: token.key.clone(), mode: 0o600, owner };
@@ -119,12 +125,14 @@ impl Target {
         new.extend(
             aws_files.into_iter().map(|(name, text)| NewFile::public(self.path(name), text)),
         );
-        for (path, contents) in system::files(&config, node.as_ref().map(|it| it.me)) {
+        let system_files = system::files(&config, node.as_ref().map(|it| it.me)).into_iter();
+        let system_files = system_files.map(|(path, contents)| (path.to_owned(), contents));
+        for (path, contents) in system_files.chain(access.drop_in()) {
             if path == Path::new(super::pull_drop_in::PATH) {
                 print::err(super::pull_drop_in::WARNING);
             }
             let path = match self {
-                Self::Node { .. } => path.to_owned(),
+                Self::Node { .. } => path,
                 Self::Directory(directory) => directory.join(path.file_name().unwrap_or_default()),
             };
             new.push(NewFile::public(path, contents));

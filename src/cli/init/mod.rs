@@ -5,6 +5,7 @@
 //!                                           └─> token ──> install, on each other node
 //! ```
 
+mod access;
 mod configuration;
 mod containers;
 mod dns;
@@ -108,7 +109,11 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
 
     let key = Keys::generate()
         .map_err(|error| Failure::Failed(format!("cannot generate random numbers: {error}")))?;
-    let mut token = Token { configuration: configuration::render(&plan), key: format!("{key}\n") };
+    let mut token = Token {
+        configuration: configuration::render(&plan),
+        key: format!("{key}\n"),
+        access: None,
+    };
 
     let assumed = install::validate(&token).map_err(Failure::Usage)?;
     if let Some(defect) = assumed.lvs.as_ref().and_then(|lvs| lvs.defects.first()) {
@@ -125,6 +130,7 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     token.configuration = configuration::render(&plan);
 
     let config = install::validate(&token).map_err(Failure::Usage)?;
+    token.access = me.and_then(|me| access::for_new_cluster(&config, me));
     let prerequisites = Prerequisites { config: &config, interfaces: &interfaces };
     let vpc = me.and(host.instance.as_ref()).and_then(|instance| instance.vpc.as_deref());
     let facts = SiteFacts { vpc, live_vip: live_vip.as_ref() };
@@ -242,8 +248,11 @@ fn print_token(directory: &Path) -> Result<Exit, Failure> {
         })
     };
 
-    let token = Token { configuration: read(CONFIG_FILE)?, key: read(KEY_FILE)? };
-    install::validate(&token).map_err(Failure::Usage)?;
+    let mut token = Token { configuration: read(CONFIG_FILE)?, key: read(KEY_FILE)?, access: None };
+    let config = install::validate(&token).map_err(Failure::Usage)?;
+    if directory == Path::new(SYSTEM_DIRECTORY) {
+        token.access = fit::local_node(&config).and_then(|me| access::current(&config, me));
+    }
     Ok(print::out(token.encode()))
 }
 

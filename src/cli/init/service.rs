@@ -126,6 +126,7 @@ impl Service {
             service.add_queue_check(plan, proxy, &found.balancers);
         }
 
+        subject.grants_access = true;
         let files = match plan.config_dir {
             Some(ConfigDir(None)) => subject.no_files(),
             Some(_) | None => subject.files(config, me, plan.given_directory()),

@@ -10,7 +10,9 @@ use super::files::NewFile;
 use super::{Failure, pull_drop_in};
 use crate::cli::block_on;
 use crate::daemon::NodeIdentity;
-use crate::site::service_unit::{ServiceUnit, is_denied, needs_access, unreadable_advice};
+use crate::site::service_unit::{
+    ReadAccess, ServiceUnit, is_denied, needs_access, unreadable_advice,
+};
 use crate::site::{self, fit};
 
 const ORDERING_PATH: &str = "/etc/systemd/system/vipward.service.d/load-balancer.conf";
@@ -25,16 +27,19 @@ pub(super) struct Examination {
     pub(super) warnings: Vec<String>,
 }
 
-/// Fails if the service could not read a compared file, unless that file is known to be private configuration.
+/// Fails if the service could not read a compared file despite the `granted` access, unless that file is known to be
+/// private configuration.
 pub(super) fn examine(
     NodeIdentity { config, me, .. }: &NodeIdentity,
+    granted: &ReadAccess,
 ) -> Result<Examination, Failure> {
     let settings = Settings::new(config, *me);
     let will_run_as_root = pull_drop_in::missing(config, Some(*me)).is_some();
     let (manifest, private) = if will_run_as_root || settings.wanted.files.is_empty() {
         (settings.scan_files().unwrap_or_default(), Vec::new())
     } else {
-        let manifest = ServiceUnit::read().scan(&settings).map_err(Failure::Failed)?;
+        let manifest =
+            ServiceUnit::read().with(granted).scan(&settings).map_err(Failure::Failed)?;
         let private = unreadable_private_files(&settings, &manifest)?;
         (manifest, private)
     };

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::cli::print;
+use crate::site::service_unit::ReadAccess;
 
 const BEGIN: &str = "-----BEGIN VIPWARD JOIN TOKEN-----";
 const END: &str = "-----END VIPWARD JOIN TOKEN-----";
@@ -20,12 +21,16 @@ const CHECKSUM_BYTES: usize = 32;
 /// Enough for the largest configuration file.
 const MAX_INPUT_BYTES: u64 = 4 << 20;
 
-/// The contents of the files that all nodes share. Not `Debug`, because it contains the key.
+/// What all nodes share. Not `Debug`, because it contains the key.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Token {
     pub(super) configuration: String,
     pub(super) key: String,
+    /// The access of the issuing load balancer's service. A node that could read more files or fewer would be out of
+    /// sync. `None` if the issuer needs no access, or does not know.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) access: Option<ReadAccess>,
 }
 
 impl Token {

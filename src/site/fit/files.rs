@@ -1,5 +1,6 @@
 //! Chooses the keys of `[consistency]`, taking the service's access to the files into account.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use vipward_config::Config;
@@ -13,8 +14,9 @@ use vipward_sys::file::read_regular;
 
 use super::Subject;
 use super::node_lines::NodeLines;
+use super::node_variables::NodeWords;
 use crate::site::service_unit::{
-    ServiceUnit, is_closed_mount, is_denied, needs_access, read_access_command,
+    ReadAccess, ServiceUnit, is_closed_mount, is_denied, needs_access, read_access_command,
     unlisted_certificates_warning,
 };
 use crate::site::text::MAX_NAMED_FILES;
@@ -38,7 +40,7 @@ impl Subject<'_> {
         }
 
         if let Some(balancer) = self.balancer {
-            files.ignore = node_specific_lines(balancer, config, me);
+            files.ignore = node_specific_lines(balancer, config, me, &self.local);
             self.warn_about_hidden_files(balancer, directory);
             let compared = Patterns::parse(&files.patterns()).unwrap_or_default();
             self.warnings.extend(container::setup_warnings(balancer, &compared));
@@ -131,7 +133,6 @@ impl Subject<'_> {
             let private = used.iter().filter(|(path, _)| !needs_access(&settings, path));
             files.digest_only.extend(private.map(|(path, _)| literal_pattern(path) + below(path)));
         }
-        self.warnings.extend(access_warning(&used));
 
         for (path, message) in
             others.iter().take(MAX_PATTERNS.saturating_sub(settings.wanted.files.len()))
@@ -139,6 +140,15 @@ impl Subject<'_> {
             self.warn(&format!("{message}; it is excluded from `consistency.files`, so differences in it are not detected"));
             files.unreadable.push(exclusion(path));
         }
+
+        let mut unit = ServiceUnit::read();
+        if self.grants_access {
+            settings.wanted.files = files.patterns();
+            unit = unit.with(&unit.narrowest_access(&settings).unwrap_or(ReadAccess::NONE));
+        } else {
+            self.warnings.extend(access_warning(&used));
+        }
+        self.warn_about_unlisted_certificates(&unit);
     }
 
     fn warn_about_hidden_files(
@@ -152,15 +162,18 @@ impl Subject<'_> {
             .chain(pid_file)
             .map(PathBuf::as_path)
             .chain(directory);
-        let unit = ServiceUnit::read();
-        let mut warnings = unit.sandbox_warnings(used);
+        ServiceUnit::read().sandbox_warnings(used).iter().for_each(|warning| self.warn(warning));
+    }
 
-        if !unit.reads_all_files() {
-            let private =
-                files.server_certificates.iter().filter(|path| path.is_dir() && is_private(path));
-            warnings.extend(private.map(|path| unlisted_certificates_warning(path)));
-        }
-        warnings.iter().for_each(|warning| self.warn(warning));
+    /// Warns about the private directories of certificates, unless `unit` can read all files.
+    fn warn_about_unlisted_certificates(&mut self, unit: &ServiceUnit) {
+        let Some(balancer) = self.balancer.filter(|_| !unit.reads_all_files()) else { return };
+        let private = balancer
+            .files
+            .server_certificates
+            .iter()
+            .filter(|path| path.is_dir() && is_private(path));
+        private.for_each(|path| self.warn(&unlisted_certificates_warning(path)));
     }
 }
 
@@ -173,7 +186,12 @@ fn omitted_patterns_warning(balancer: &Balancer) -> Option<String> {
 }
 
 /// The `ignore` expressions for the lines that must differ between the nodes.
-fn node_specific_lines(balancer: &Balancer, config: &Config, me: NodeId) -> Vec<String> {
+fn node_specific_lines(
+    balancer: &Balancer,
+    config: &Config,
+    me: NodeId,
+    local: &[IpAddr],
+) -> Vec<String> {
     let address = |node: &vipward_config::Node| Some(node.links.first()?.ip());
     let Some(own) = config.nodes.get(me.index()).and_then(address) else { return Vec::new() };
     let peers: Vec<_> = config.nodes.iter().filter_map(address).filter(|it| *it != own).collect();
@@ -184,7 +202,14 @@ fn node_specific_lines(balancer: &Balancer, config: &Config, me: NodeId) -> Vec<
     {
         lines.read(&content, own, &peers);
     }
-    lines.ignore()
+
+    let environment =
+        balancer.files.environment.iter().flat_map(|path| read_regular(path, balancer.files.links));
+    let mut expressions = lines.ignore();
+    expressions.extend(
+        NodeWords::of(config, me, local).ignore(&environment.collect::<Vec<_>>().join("\n")),
+    );
+    expressions
 }
 
 /// How to let the service read the `unreadable` configuration files, if there are any.

@@ -10,6 +10,7 @@ mod choice;
 mod comparative;
 mod files;
 mod node_lines;
+mod node_variables;
 mod probe;
 mod request;
 mod route;
@@ -53,6 +54,8 @@ pub(crate) struct Subject<'a> {
     /// The ports on which a certificate has been seen.
     monitored_tls_ports: BTreeSet<u16>,
     pub(crate) warnings: Vec<String>,
+    /// Whether the caller will let the service read the compared files, so that the operator does not have to.
+    pub(crate) grants_access: bool,
 }
 
 impl<'a> Subject<'a> {
@@ -114,6 +117,7 @@ impl<'a> Subject<'a> {
             deadline,
             monitored_tls_ports: BTreeSet::new(),
             warnings: Vec::new(),
+            grants_access: false,
         }
     }
 

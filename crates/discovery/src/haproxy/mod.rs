@@ -73,8 +73,8 @@ pub(crate) fn read(process: &MainProcess, reader: &mut Reader) {
     }
     parser.finish(reader);
 
-    if !variables.is_empty() && process.mounts.is_none() {
-        reader.files.environment = unit_environment::files_defining(pid, &variables);
+    if process.mounts.is_none() {
+        reader.files.environment = unit_environment::files_of(pid, &variables);
     }
     if let Some(path) = values("-p").next_back() {
         reader.pid_file = Some(resolve(&directory, path));

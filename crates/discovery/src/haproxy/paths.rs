@@ -171,7 +171,9 @@ impl Paths {
             && !words.iter().any(|word| matches!(*word, "required" | "optional" | "crt-list"));
 
         for pair in words.windows(2) {
-            let ["ca-file" | "ca-verify-file" | "crl-file", name] = *pair else { continue };
+            let [option @ ("ca-file" | "ca-verify-file" | "crl-file"), name] = *pair else {
+                continue;
+            };
             let path = resolve(&base.join(&self.ca_base), name);
             files.certificates.insert(path.clone());
 
@@ -179,10 +181,11 @@ impl Paths {
             if is_chain || name.starts_with('@') || !reader.view.may_exist(&path) {
                 continue;
             }
-            match reader.view.list(&path) {
-                Ok(entries) => trusted.extend(entries),
-                Err(_) => trusted.extend([path]),
+            let paths = reader.view.list(&path).unwrap_or_else(|_| [path].into());
+            if option == "crl-file" {
+                files.revocation_lists.extend(paths.iter().cloned());
             }
+            trusted.extend(paths);
         }
     }
 

@@ -38,6 +38,10 @@ impl Certificates {
 
     /// Records the purpose of the file that the directive `name` loads.
     pub(super) fn file(&mut self, name: &str, path: PathBuf, files: &mut Files) {
+        if name.ends_with("ssl_crl") {
+            files.revocation_lists.insert(path.clone());
+        }
+
         if name == "ssl_trusted_certificate" {
             self.trusted = Some(path);
         } else if matches!(name, "ssl_client_certificate" | "ssl_crl") {

@@ -192,6 +192,18 @@ fn a_units_environment_files_override_its_other_variables() {
 }
 
 #[test]
+fn the_environment_file_of_a_different_unit_counts_only_if_it_defines_a_variable() {
+    let tree = Tree::new(&[("options", "EXTRAOPTS=-q"), ("ports", "PORT=80")]);
+    let properties = ["options", "ports", "absent"]
+        .map(|name| format!("EnvironmentFiles={} (ignore_errors=yes)\n", tree.path(name).display()))
+        .concat();
+    let files = |unit| unit_environment::relevant_files(unit, &properties, &["PORT".into()].into());
+
+    assert_eq!(files("haproxy.service"), [tree.path("options"), tree.path("ports")].into());
+    assert_eq!(files("cron.service"), [tree.path("ports")].into());
+}
+
+#[test]
 #[ignore = "tests/fuzz runs it"]
 fn fuzz_environment_files() {
     fuzz_parser(&[ENVIRONMENT_FILE], |input| {

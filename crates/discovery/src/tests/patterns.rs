@@ -188,3 +188,24 @@ fn binaries_are_not_compared_but_a_site_with_such_a_name_is() {
         &["nginx/modules/js.so"],
     );
 }
+
+#[test]
+fn revocation_lists_client_authorities_and_the_environment_are_compared_but_only_hashed() {
+    let hashed = ["default/haproxy", "pki/backends.crl", "pki/clients.crl", "pki/clients.pem"];
+    let nginx = "ssl_client_certificate ROOT/pki/clients.pem; ssl_crl ROOT/pki/clients.crl;
+        proxy_ssl_crl ROOT/pki/backends.crl; proxy_ssl_trusted_certificate ROOT/pki/backends.pem;";
+    let haproxy = "bind :443 ssl ca-file pki/clients.pem crl-file pki/clients.crl verify required
+        server app 10.0.0.1:443 ssl ca-file pki/backends.pem crl-file pki/backends.crl";
+
+    for (text, read) in
+        [(nginx, Tree::read_nginx as fn(&Tree, &str) -> _), (haproxy, Tree::read_haproxy)]
+    {
+        let tree = tree_with(("conf/main", text), &[&hashed, &["pki/backends.pem"]]);
+        let environment = [tree.path("default/haproxy")].into();
+        let files = Files { environment, ..read(&tree, "conf/main").files };
+
+        assert_compares(&tree, &files, &hashed, &["pki/backends.pem", "default/other"]);
+        let expected = hashed.map(|name| tree.path(name).display().to_string());
+        assert_eq!(files.recommendation(Proxy::Nginx).unwrap().digest_only, expected);
+    }
+}

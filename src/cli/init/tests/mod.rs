@@ -45,7 +45,11 @@ fn planned(line: &str) -> Plan {
 }
 
 fn token_of(plan: &Plan) -> Token {
-    Token { configuration: configuration::render(plan), key: Keys::generate().unwrap() }
+    Token {
+        configuration: configuration::render(plan),
+        key: Keys::generate().unwrap(),
+        access: None,
+    }
 }
 
 fn validated(plan: &Plan) -> Config {
