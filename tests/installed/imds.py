@@ -55,6 +55,8 @@ def faults(vpc: Vpc, machine: Container, configure: Callable[[], str]) -> Iterat
     machine.start(space)
     machine.wait_booted()
     yield "IMDS is restricted after a reboot", wrong_access(machine, expected)
+    watcher = machine.inside("systemctl", "is-active", "vipward-imds.path").strip()
+    yield "new users are still noticed after the reboot", "" if watcher == "active" else watcher
 
     state = machine.inside("sh", "-c", "cloud-init status --long; vipward wait --timeout 60s")
     works = all(text in state for text in ("status: done", "DataSourceEc2", "it is safe to continue"))
