@@ -11,6 +11,7 @@ use hmac::{Hmac, KeyInit, Mac as _};
 use sha2::Sha256;
 
 use super::header::{Envelope, boot_text};
+use super::key_tls::{KeyTls, Seed};
 
 /// Minimum key length, and the length of generated keys.
 const MIN_KEY_BYTES: usize = 32;
@@ -21,6 +22,7 @@ pub struct Keys {
     /// The HMAC state initialised with the first key, which is cloned for each message.
     signer: Hmac<Sha256>,
     others: Vec<Hmac<Sha256>>,
+    pub(super) tls: KeyTls,
 }
 
 /// Redacts the keys.
@@ -50,6 +52,9 @@ pub enum KeyError {
         /// The key's decoded length.
         bytes: usize,
     },
+    /// The TLS library rejected the key pair that is derived from a key.
+    #[error("no TLS identity can be derived from its keys")]
+    Tls,
 }
 
 impl Keys {
@@ -79,7 +84,9 @@ impl Keys {
 
         let mut keys = keys.into_iter();
         let signer = keys.next().ok_or(KeyError::Empty)?;
-        Ok(Self { signer, others: keys.collect() })
+        let others: Vec<_> = keys.collect();
+        let tls = KeyTls::new(tls_seed(&signer), others.iter().map(tls_seed));
+        Ok(Self { signer, others, tls: tls.map_err(|_| KeyError::Tls)? })
     }
 
     /// Generates a random key, formatted as a line of a key file.
@@ -174,6 +181,13 @@ fn absorb_response(mut key: Hmac<Sha256>, status: u16, body: &[u8], request: &Ma
         absorb_field(&mut key, field);
     }
     key
+}
+
+/// The secret of a key's TLS identity. Its label differs from those of messages, so no message's MAC reveals it.
+fn tls_seed(key: &Hmac<Sha256>) -> Seed {
+    let mut key = key.clone();
+    absorb_field(&mut key, b"vipward TLS identity");
+    key.finalize().into_bytes().into()
 }
 
 fn absorb_field(key: &mut Hmac<Sha256>, field: &[u8]) {

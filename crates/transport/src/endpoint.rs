@@ -25,6 +25,9 @@ const PLAINTEXT_FALLBACK_PERIOD: Duration = Duration::from_secs(60);
 /// The first protocol version that supports batched vote requests.
 const MIN_VOTE_BATCH_VERSION: (u16, u16) = (1, 1);
 
+/// Only for 0.6.0 peers: their protocol version, which has neither `key_tls.rs` nor `silent.rs`.
+const PREVIOUS_VERSION: (u16, u16) = (1, 1);
+
 /// State shared by the links, the server and the `Transport` handle.
 #[derive(Debug)]
 pub(super) struct Endpoint {
@@ -53,16 +56,17 @@ pub(super) struct Endpoint {
     timeouts: Mutex<Timeouts>,
     inputs: mpsc::Sender<Input>,
     peers: Vec<Mutex<Peer>>,
+    contacts: Vec<Contact>,
     counts_pending: Notify,
 }
 
 /// The transport's state for one peer.
 #[derive(Debug, Default)]
 struct Peer {
-    /// The boot ID that the peer last reported in a response.
-    boot: Option<BootId>,
-    /// The protocol version of the peer's last request.
-    version: Option<(u16, u16)>,
+    /// The boot ID and the protocol version in the peer's last request.
+    requester: Option<(BootId, (u16, u16))>,
+    /// Only for 0.6.0 peers: the last process that the core has been told has no silent connections.
+    reported_without_silent: Option<BootId>,
     /// The number of open, authenticated connections in both directions.
     open: u16,
     /// Whether the last change of `open` still has to be reported, because the core's queue was full.
@@ -71,6 +75,23 @@ struct Peer {
     plaintext_until: Option<Instant>,
     /// How far the peer's wall clock is ahead of or behind this node's, as last reported to the core.
     skew: Option<ClockSkew>,
+}
+
+/// The news of one peer that a task can wait for.
+#[derive(Debug, Default)]
+pub(super) struct Contact {
+    /// The boot ID that the peer last reported in a response.
+    boot: watch::Sender<Option<BootId>>,
+    /// Notified of each authenticated request.
+    pub(super) requested: Notify,
+}
+
+impl Contact {
+    /// Completes when the peer next reports a boot ID other than `boot`.
+    pub(super) async fn replaced(&self, boot: BootId) {
+        let mut reported = self.boot.subscribe();
+        while reported.changed().await.is_ok() && *reported.borrow() == Some(boot) {}
+    }
 }
 
 /// The difference between a peer's wall clock and this node's is reported when it reaches the first threshold. The
@@ -103,6 +124,7 @@ impl Endpoint {
             timeouts: Mutex::new(settings.timeouts),
             inputs,
             peers: (0..MAX_NODE_IDS).map(|_| Mutex::default()).collect(),
+            contacts: (0..MAX_NODE_IDS).map(|_| Contact::default()).collect(),
             counts_pending: Notify::new(),
         }
     }
@@ -152,28 +174,61 @@ impl Endpoint {
         *lock(&self.timeouts) = timeouts;
     }
 
+    pub(super) fn contact(&self, peer: NodeId) -> Option<&Contact> {
+        self.contacts.get(peer.index())
+    }
+
     /// The boot ID that `peer` last reported in a response.
     pub(super) fn peer_boot(&self, peer: NodeId) -> Option<BootId> {
-        self.peers.get(peer.index()).and_then(|state| lock(state).boot)
+        self.contact(peer).and_then(|contact| *contact.boot.borrow())
     }
 
     pub(super) fn set_peer_boot(&self, peer: NodeId, boot: BootId) {
-        if let Some(state) = self.peers.get(peer.index()) {
-            lock(state).boot = Some(boot);
+        if let Some(contact) = self.contact(peer) {
+            contact.boot.send_replace(Some(boot));
         }
     }
 
-    /// Records the protocol version of an authenticated request from `peer`.
-    pub(super) fn set_peer_version(&self, peer: NodeId, version: (u16, u16)) {
-        if let Some(state) = self.peers.get(peer.index()) {
-            lock(state).version = Some(version);
+    /// Records the boot ID and the protocol version of an authenticated request from `peer`.
+    pub(super) fn note_request(&self, peer: NodeId, boot: BootId, version: (u16, u16)) {
+        let Some((state, contact)) = self.peers.get(peer.index()).zip(self.contact(peer)) else {
+            return;
+        };
+        let mut state = lock(state);
+        state.requester = Some((boot, version));
+        if self.is_previous(version)
+            && state.reported_without_silent != Some(boot)
+            && self.send_input(Input::NoSilentConnection { peer, boot })
+        {
+            state.reported_without_silent = Some(boot);
         }
+        contact.requested.notify_waiters();
+    }
+
+    fn requester(&self, peer: NodeId) -> Option<(BootId, (u16, u16))> {
+        self.peers.get(peer.index()).and_then(|state| lock(state).requester)
     }
 
     /// Whether both this node and `peer` support batched vote requests.
     pub(super) fn supports_vote_batches(&self, peer: NodeId) -> bool {
-        let version = self.peers.get(peer.index()).and_then(|state| lock(state).version);
+        let version = self.requester(peer).map(|(_, version)| version);
         version.is_some_and(|version| version.min(self.version) >= MIN_VOTE_BATCH_VERSION)
+    }
+
+    /// Only for 0.6.0 peers: whether this node uses their protocol with a peer that announces `version`.
+    pub(super) fn is_previous(&self, version: (u16, u16)) -> bool {
+        version.min(self.version) <= PREVIOUS_VERSION
+    }
+
+    /// Only for 0.6.0 peers: whether the signed requests of `peer` show that it lacks `key_tls.rs`.
+    pub(super) fn lacks_key_tls(&self, peer: NodeId) -> bool {
+        self.requester(peer).is_some_and(|(_, version)| self.is_previous(version))
+    }
+
+    /// The process that sent the last request of `peer`, if it accepts silent connections.
+    pub(super) fn boot_for_silent_connection(&self, peer: NodeId) -> Option<BootId> {
+        let (boot, version) = self.requester(peer)?;
+        (!self.is_previous(version)).then_some(boot)
     }
 
     /// The TLS identity for a new connection to `peer`, or `None` to use plaintext.

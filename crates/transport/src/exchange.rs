@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{Builder, Connection, SendRequest};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, UPGRADE};
 use hyper::{Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpSocket, TcpStream};
@@ -47,6 +47,9 @@ pub(super) enum DialError {
     /// The TLS handshake failed.
     #[error("the peer {0}")]
     Tls(#[from] TlsError),
+    /// The TLS handshake with the cluster key's identity failed.
+    #[error("no encrypted connection; compare the nodes' cluster keys: {0}")]
+    KeyTls(io::Error),
 }
 
 /// Connects to the node named `peer` over `path`, using TLS if `identity` is given.
@@ -190,17 +193,24 @@ pub(super) fn rejection_body(reason: Rejection) -> Bytes {
 pub(super) struct Target {
     method: Method,
     uri: Uri,
+    /// Whether the request asks to end HTTP on its connection.
+    is_upgrade: bool,
 }
 
 impl Target {
     /// `POST` to a path.
     pub(super) fn post(path: &'static str) -> Self {
-        Self { method: Method::POST, uri: Uri::from_static(path) }
+        Self { method: Method::POST, uri: Uri::from_static(path), is_upgrade: false }
+    }
+
+    /// `POST` to a path, as the last HTTP request on its connection.
+    pub(super) fn upgrade(path: &'static str) -> Self {
+        Self { is_upgrade: true, ..Self::post(path) }
     }
 
     /// A `GET` request for `path`, which may include a query string. `None` if it is not a valid URI.
     pub(super) fn get(path: String) -> Option<Self> {
-        Some(Self { method: Method::GET, uri: Uri::try_from(path).ok()? })
+        Some(Self { method: Method::GET, uri: Uri::try_from(path).ok()?, is_upgrade: false })
     }
 }
 
@@ -249,7 +259,7 @@ async fn send_request(
     target: &Target,
     body: Bytes,
 ) -> Result<PendingResponse, ExchangeError> {
-    let Target { method, uri } = target.clone();
+    let Target { method, uri, is_upgrade } = target.clone();
     // Sign the path exactly as the receiver will see it.
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let mac = keys.sign(&SignedFields { method: method.as_str(), path, envelope, body: &body });
@@ -260,6 +270,9 @@ async fn send_request(
     headers.reserve(header::HEADER_COUNT);
     headers.append(HOST, HeaderValue::from_static("vipward"));
     headers.append(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    if is_upgrade {
+        headers.append(UPGRADE, HeaderValue::from_static("vipward"));
+    }
     envelope.write(&mac, headers).ok_or(ExchangeError::Name)?;
 
     sender.ready().await?;

@@ -15,6 +15,7 @@ use http_body_util::Full;
 use hyper::client::conn::http1::SendRequest;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use vipward_core::NodeId;
 use vipward_manifest::{EntryName, Hash};
@@ -26,6 +27,7 @@ use super::links::Links;
 use super::queries::QUERY_TIMEOUT;
 use super::reassembly::{ContentAssembler, FetchedManifest, ManifestAssembler, Progress};
 use super::stats::Rejection;
+use super::tls::Encryption;
 use super::wire::{self, Chunk, Page, PeerQuery, QueryRefusal};
 
 /// Limit on concurrent fetches across all peers. Further fetches wait.
@@ -208,7 +210,7 @@ pub struct FetchSession {
 struct FetchConnection {
     sender: SendRequest<Full<Bytes>>,
     link: Arc<Link>,
-    encrypted: bool,
+    encryption: Encryption,
     _close_guard: DropGuard,
 }
 
@@ -398,7 +400,7 @@ impl FetchSession {
         let target = query.target().and_then(Target::get).ok_or(NAME_TOO_LONG)?;
 
         loop {
-            let reply = self.send(&target).await?;
+            let reply = self.send(&target, query.is_private()).await?;
             if reply.status == 200 {
                 return Ok(reply.body);
             }
@@ -424,11 +426,11 @@ impl FetchSession {
     }
 
     /// Sends one request, trying the links in rotation until one returns an authenticated response.
-    async fn send(&mut self, target: &Target) -> Result<Reply, FetchErrorKind> {
+    async fn send(&mut self, target: &Target, is_private: bool) -> Result<Reply, FetchErrorKind> {
         let links = self.fetcher.links.to(self.peer).len();
         let mut failure = AttemptError::NoLink;
         for _ in 0..links * MAX_ATTEMPTS_PER_LINK {
-            match self.try_link(target).await {
+            match self.try_link(target, is_private).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => {
                     tracing::debug!(peer = self.peer.0, %error, "fetch failed; trying another link");
@@ -441,10 +443,14 @@ impl FetchSession {
     }
 
     /// Sends one request over the session's open connection, or over a new one.
-    async fn try_link(&mut self, target: &Target) -> Result<Reply, AttemptError> {
-        let mut conn = match self.conn.take().filter(|conn| !conn.sender.is_closed()) {
+    async fn try_link(&mut self, target: &Target, is_private: bool) -> Result<Reply, AttemptError> {
+        let must_encrypt = is_private && !self.fetcher.endpoint.lacks_key_tls(self.peer);
+        let is_usable = |conn: &FetchConnection| {
+            !conn.sender.is_closed() && (conn.encryption != Encryption::None || !must_encrypt)
+        };
+        let mut conn = match self.conn.take().filter(is_usable) {
             Some(conn) => conn,
-            None => self.connect().await?,
+            None => self.connect(must_encrypt).await?,
         };
 
         let limits = self.fetcher.limits;
@@ -462,7 +468,10 @@ impl FetchSession {
             let reply = outcome.map_err(|_| AttemptError::TimedOut(limits.request))?;
             let reply = reply.inspect_err(|error| {
                 self.fetcher.endpoint.count_bad_response(error);
-                conn.link.note_tls_fault(conn.encrypted, error);
+                // A mismatch of cluster keys is no fault of a certificate.
+                if conn.encryption != Encryption::ClusterKey {
+                    conn.link.note_tls_fault(conn.encryption == Encryption::Certificate, error);
+                }
             })?;
 
             match wire::BootResponse::decode(&reply.body) {
@@ -478,7 +487,7 @@ impl FetchSession {
     }
 
     /// Opens a connection over the next link in rotation.
-    async fn connect(&mut self) -> Result<FetchConnection, AttemptError> {
+    async fn connect(&mut self, must_encrypt: bool) -> Result<FetchConnection, AttemptError> {
         let links = self.fetcher.links.to(self.peer);
         let index = self.link.checked_rem(links.len()).ok_or(AttemptError::NoLink)?;
         let link = Arc::clone(links.get(index).ok_or(AttemptError::NoLink)?);
@@ -486,11 +495,19 @@ impl FetchSession {
 
         let limit = self.fetcher.limits.dial;
         let opened = async {
-            let (stream, identity) = link.open().await?;
-            Ok::<_, DialError>((exchange::handshake(stream).await?, identity.is_some()))
+            let (stream, encryption) = match link.open().await?.0 {
+                Either::Left(stream) if must_encrypt => {
+                    let keys = self.fetcher.endpoint.keys();
+                    let stream = keys.tls.connect(stream).await.map_err(DialError::KeyTls)?;
+                    (stream, Encryption::ClusterKey)
+                }
+                stream @ Either::Left(_) => (stream, Encryption::None),
+                stream @ Either::Right(_) => (stream, Encryption::Certificate),
+            };
+            Ok::<_, DialError>((exchange::handshake(stream).await?, encryption))
         };
         let opened = timeout(limit, opened).await.map_err(|_| AttemptError::TimedOut(limit))?;
-        let ((sender, connection), encrypted) = opened?;
+        let ((sender, connection), encryption) = opened?;
 
         let close_token = CancellationToken::new();
         let (dropped, closed) = (close_token.clone(), self.fetcher.endpoint.closed.clone());
@@ -501,7 +518,7 @@ impl FetchSession {
                 () = closed.cancelled() => {}
             }
         }));
-        Ok(FetchConnection { sender, link, encrypted, _close_guard: close_token.drop_guard() })
+        Ok(FetchConnection { sender, link, encryption, _close_guard: close_token.drop_guard() })
     }
 }
 

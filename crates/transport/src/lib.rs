@@ -17,7 +17,9 @@
 //!
 //! * Vote requests of many groups are batched (`vote_queue.rs`) and answered individually (`vote_stream.rs`,
 //!   `streaming.rs`), so no group waits for another group or for a connection.
-//! * `tls.rs` encrypts connections if TLS is configured. The protocol inside is the same.
+//! * `tls.rs` encrypts all connections if TLS is configured. Otherwise, `key_tls.rs` encrypts those that carry files
+//!   or event logs. The protocol inside is the same.
+//! * `silent.rs` keeps one idle connection on each link, which the peer closes only by exiting.
 //! * `auth.rs` signs and verifies messages, `header.rs` and `wire/` encode them, and `replay_window.rs` rejects
 //!   replays.
 //! * Everything runs as small tasks on the runtime in which [`bind`] was called, which should be a dedicated
@@ -34,6 +36,7 @@ mod endpoint;
 mod exchange;
 mod fetch;
 mod header;
+mod key_tls;
 mod link;
 mod link_check;
 mod links;
@@ -44,6 +47,7 @@ mod receive;
 mod replay_window;
 mod server;
 mod settings;
+mod silent;
 mod stats;
 mod streaming;
 #[cfg(test)]

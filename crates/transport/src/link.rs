@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::client::conn::http1::SendRequest;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use vipward_core::{Answer, BootId, GroupId, Input, NodeId, Timestamp};
 use vipward_sys::clock;
 
@@ -22,6 +22,7 @@ use super::header::Envelope;
 use super::links::Resend;
 use super::pool::{Checkout, Pool};
 use super::settings::LinkPath;
+use super::silent;
 use super::stats::Rejection;
 use super::tls::{Identity, Stream, TlsError};
 use super::vote_queue::VoteQueue;
@@ -52,7 +53,7 @@ const MAX_PROBES: usize = 4;
 #[derive(Debug)]
 pub(super) struct Link {
     endpoint: Arc<Endpoint>,
-    peer: NodeId,
+    pub(super) peer: NodeId,
     pub(super) path: LinkPath,
     sequence: AtomicU64,
     pool: Mutex<Pool<LinkConnection>>,
@@ -63,6 +64,8 @@ pub(super) struct Link {
     replacing: Arc<Semaphore>,
     /// Whether the last heartbeat on this link was answered promptly.
     responsive: AtomicBool,
+    /// Ends the link's silent connection.
+    closed: CancellationToken,
 }
 
 /// An outgoing connection, closed on drop.
@@ -105,7 +108,7 @@ enum ReplyOutcome {
 
 impl Link {
     pub(super) fn new(endpoint: &Arc<Endpoint>, peer: NodeId, path: LinkPath) -> Arc<Self> {
-        Arc::new(Self {
+        let link = Arc::new(Self {
             endpoint: Arc::clone(endpoint),
             peer,
             path,
@@ -117,7 +120,15 @@ impl Link {
             probes: Arc::new(Semaphore::new(MAX_PROBES)),
             replacing: Arc::new(Semaphore::new(1)),
             responsive: AtomicBool::new(false),
-        })
+            closed: endpoint.closing.child_token(),
+        });
+
+        let watched = Arc::clone(&link);
+        drop(endpoint.runtime.spawn(async move {
+            let keep_open = silent::keep_open(&watched.endpoint, &watched);
+            watched.closed.run_until_cancelled(keep_open).await;
+        }));
+        link
     }
 
     /// Whether the last heartbeat on this link was answered promptly.
@@ -230,8 +241,9 @@ impl Link {
         })
     }
 
-    /// Closes the idle connections.
+    /// Closes the idle connections and the silent one.
     pub(super) fn close(&self) {
+        self.closed.cancel();
         let idle = lock(&self.pool).take_idle();
         drop(idle);
     }
@@ -655,7 +667,10 @@ impl Link {
                 let link = self.path.link;
                 self.endpoint.send_input(Input::ConnectRefused { peer: self.peer, link, tried_at });
             }
-            DialError::Failed(_) | DialError::Http(_) | DialError::Tls(_) => {
+            DialError::Failed(_)
+            | DialError::Http(_)
+            | DialError::Tls(_)
+            | DialError::KeyTls(_) => {
                 tracing::debug!(remote = %self.path.remote, %error, "not connected");
             }
         }

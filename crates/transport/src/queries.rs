@@ -109,6 +109,10 @@ impl IncomingQuery {
 }
 
 impl SignedResponse {
+    pub(super) fn refusal(endpoint: &Endpoint, refusal: QueryRefusal, request: &Mac) -> Self {
+        Self::new(endpoint, refusal.status(), refusal.body(), request)
+    }
+
     fn new(endpoint: &Endpoint, status: u16, body: Vec<u8>, request: &Mac) -> Self {
         let mac = endpoint.keys().sign_response(status, &body, request);
         Self { status, body: Bytes::from(body), mac }
@@ -153,11 +157,8 @@ impl QueryQueue {
         mac: &Mac,
         query: PeerQuery,
     ) -> SignedResponse {
-        let refusal = match self.try_submit(endpoint, from, mac, query).await {
-            Ok(signed) => return signed,
-            Err(refusal) => refusal,
-        };
-        SignedResponse::new(endpoint, refusal.status(), refusal.body(), mac)
+        let answered = self.try_submit(endpoint, from, mac, query).await;
+        answered.unwrap_or_else(|refusal| SignedResponse::refusal(endpoint, refusal, mac))
     }
 
     async fn try_submit(

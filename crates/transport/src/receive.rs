@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -27,8 +27,10 @@ use super::exchange::{MAX_BODY_BYTES, read_body, rejection_body};
 use super::header::{self, Envelope};
 use super::queries::{QUERY_TIMEOUT, SignedResponse};
 use super::server::{CachedHeartbeat, IncomingConnection, Server};
+use super::silent;
 use super::stats::Rejection;
-use super::wire::{self, Names, PeerQuery, RequestKind};
+use super::tls::Encryption;
+use super::wire::{self, Names, PeerQuery, QueryRefusal, RequestKind};
 
 /// An HTTP response with a buffered or streamed body.
 pub(super) type Reply = Response<Either<Full<Bytes>, UnsyncBoxBody<Bytes, Infallible>>>;
@@ -40,11 +42,16 @@ enum Route {
     Core(RequestKind),
     /// A [`PeerQuery`], such as for a file or the event log. The main Tokio runtime answers it.
     Query,
+    /// The request that opens a silent connection.
+    Silent,
 }
 
 impl Route {
     fn of(head: &Parts) -> Option<Self> {
         let path = head.uri.path();
+        if head.method == Method::POST && path == silent::PATH {
+            return head.headers.contains_key(UPGRADE).then_some(Self::Silent);
+        }
         if head.method == Method::POST {
             return RequestKind::of_path(path).map(Self::Core);
         }
@@ -69,7 +76,9 @@ impl Server {
         request: Request<Incoming>,
     ) -> Reply {
         let (head, body) = request.into_parts();
-        if !incoming.is_encrypted() && self.endpoint.tls.borrow().is_required() {
+        if incoming.encryption() != Encryption::Certificate
+            && self.endpoint.tls.borrow().is_required()
+        {
             self.log_rejection(incoming, "connected without TLS, which security.tls requires");
             return self.reject(Rejection::Tls, status_of(Rejection::Tls));
         }
@@ -98,7 +107,12 @@ impl Server {
                 self.handle_vote_batch(&authenticated)
             }
             Route::Core(kind) => self.handle_core_request(kind, &authenticated).await,
-            Route::Query => Box::pin(self.handle_query(&head, &authenticated)).await,
+            Route::Query => Box::pin(self.handle_query(incoming, &head, &authenticated)).await,
+            Route::Silent => {
+                incoming.make_silent(authenticated.from, authenticated.envelope.link);
+                let status = StatusCode::SWITCHING_PROTOCOLS;
+                self.signed_response(status, Vec::new(), &authenticated.mac)
+            }
         }
     }
 
@@ -179,11 +193,13 @@ impl Server {
             return Err(Rejection::Replay);
         }
 
-        self.endpoint.set_peer_version(*from, envelope.version);
+        self.endpoint.note_request(*from, envelope.boot, envelope.version);
         let timeouts = self.endpoint.timeouts();
         let response_timeout = match route {
             Route::Core(kind) => timeouts.of(kind),
             Route::Query => QUERY_TIMEOUT,
+            // A silent connection has no deadline, and does not count as open.
+            Route::Silent => return Ok(()),
         };
         let deadline = Instant::now() + response_timeout + timeouts.idle();
         if self.mark_authenticated(incoming, *from, deadline) {
@@ -280,14 +296,26 @@ impl Server {
     }
 
     /// Passes a query to the main runtime and waits for its response.
-    async fn handle_query(&self, head: &Parts, authenticated: &AuthenticatedRequest) -> Reply {
-        let AuthenticatedRequest { from, mac, .. } = authenticated;
+    async fn handle_query(
+        &self,
+        incoming: &IncomingConnection,
+        head: &Parts,
+        authenticated: &AuthenticatedRequest,
+    ) -> Reply {
+        let AuthenticatedRequest { from, envelope, mac, .. } = authenticated;
         let Some(query) = PeerQuery::read(head.uri.path(), head.uri.query()) else {
             self.endpoint.stats.rejected(Rejection::Malformed);
             let hint = rejection_body(Rejection::Malformed).to_vec();
             return self.signed_response(StatusCode::BAD_REQUEST, hint, mac);
         };
-        let signed = self.queries.submit(&self.endpoint, *from, mac, query).await;
+        let may_answer = !query.is_private()
+            || incoming.encryption() != Encryption::None
+            || self.endpoint.is_previous(envelope.version);
+        let signed = if may_answer {
+            self.queries.submit(&self.endpoint, *from, mac, query).await
+        } else {
+            SignedResponse::refusal(&self.endpoint, QueryRefusal::Unserved, mac)
+        };
         let SignedResponse { status, body, mac } = signed;
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = response(status, body);

@@ -17,16 +17,18 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
-use vipward_core::{Answer, Heartbeat, NodeId, RequestId};
+use vipward_core::{Answer, Heartbeat, LinkId, NodeId, RequestId};
 
 use super::admission::{AUTHENTICATION_TIMEOUT, Admission};
 use super::endpoint::{ConnectionGuard, Endpoint, lock};
 use super::exchange::{self, MAX_BUFFER_BYTES};
+use super::key_tls;
 use super::queries::QueryQueue;
 use super::replay_window::ReplayWindows;
 use super::settings::MAX_NODE_IDS;
+use super::silent::AcceptedConnections;
 use super::stats::Rejection;
-use super::tls::{HANDSHAKE_RECORD_TYPE, Stream};
+use super::tls::{Encryption, HANDSHAKE_RECORD_TYPE, Stream};
 use super::vote_stream::PendingVotes;
 use super::wire::Names;
 
@@ -65,6 +67,7 @@ pub(super) struct Server {
     /// The last decoded heartbeat of each peer, indexed by node ID, so that copies on other links need no decoding.
     pub(super) last_heartbeats: Vec<Mutex<Option<CachedHeartbeat>>>,
     admission: Mutex<Admission>,
+    pub(super) silent_connections: AcceptedConnections,
     next_connection_id: AtomicU64,
     handshakes: tokio::sync::Mutex<Interval>,
     last_warning: Mutex<Option<Instant>>,
@@ -92,16 +95,24 @@ struct IncomingState {
     deadline: Instant,
     /// Identifies the peer and counts the connection as open, once it is authenticated.
     guard: Option<ConnectionGuard>,
-    /// Whether the client's certificate is valid for each node, indexed by node ID; `None` without TLS.
+    encryption: Encryption,
+    /// Whether the client's certificate is valid for each node, indexed by node ID; `None` without a certificate.
     certified: Option<Vec<bool>>,
+    /// The peer and the link, once the peer has made this a silent connection.
+    silent_for: Option<(NodeId, LinkId)>,
 }
 
 impl IncomingConnection {
-    pub(super) fn is_encrypted(&self) -> bool {
-        lock(&self.state).certified.is_some()
+    pub(super) fn encryption(&self) -> Encryption {
+        lock(&self.state).encryption
     }
 
-    /// Whether the client's certificate is valid for `node`. Always true without TLS, where only the MAC is checked.
+    /// Keeps the connection open after its current response, as the silent connection of `peer` on `link`.
+    pub(super) fn make_silent(&self, peer: NodeId, link: LinkId) {
+        lock(&self.state).silent_for = Some((peer, link));
+    }
+
+    /// Whether the client's certificate is valid for `node`. Without a certificate, only the MAC is checked.
     pub(super) fn certificate_allows(&self, node: NodeId) -> bool {
         let state = lock(&self.state);
         state.certified.as_ref().is_none_or(|of| of.get(node.index()).is_some_and(|is| *is))
@@ -139,6 +150,7 @@ impl Server {
             queries: QueryQueue::new(MAX_NODE_IDS),
             last_heartbeats: (0..MAX_NODE_IDS).map(|_| Mutex::default()).collect(),
             admission: Mutex::new(Admission::new(MAX_NODE_IDS)),
+            silent_connections: AcceptedConnections::default(),
             next_connection_id: AtomicU64::new(0),
             handshakes: tokio::sync::Mutex::new(handshakes),
             last_warning: Mutex::default(),
@@ -212,7 +224,9 @@ impl Server {
             state: Mutex::new(IncomingState {
                 deadline: Instant::now() + AUTHENTICATION_TIMEOUT,
                 guard: None,
+                encryption: Encryption::None,
                 certified: None,
+                silent_for: None,
             }),
         });
         let close_token = self.endpoint.closed.child_token();
@@ -232,8 +246,11 @@ impl Server {
             () = close_token.cancelled() => None,
             () = sleep_until(incoming.deadline()) => None,
         };
-        if let Some(stream) = negotiated {
-            self.serve_http(&incoming, &close_token, stream).await;
+        if let Some(mut stream) = negotiated {
+            self.serve_http(&incoming, &close_token, &mut stream).await;
+            if let Some(of) = lock(&incoming.state).silent_for {
+                self.silent_connections.hold(&self.endpoint, of, stream);
+            }
         }
         lock(&self.admission).remove(incoming.id);
         drop(lock(&incoming.state).guard.take());
@@ -247,6 +264,10 @@ impl Server {
     ) -> Option<Stream> {
         let mut first = [0];
         stream.peek(&mut first).await.ok()?;
+        if first == [key_tls::PREFIX] {
+            return self.accept_key_tls(incoming, stream).await;
+        }
+
         let identity = self.endpoint.tls.borrow().identity().cloned();
         let identity = match (identity, first == [HANDSHAKE_RECORD_TYPE]) {
             (Some(identity), true) => identity,
@@ -257,12 +278,12 @@ impl Server {
             (_, false) => return Some(Either::Left(stream)),
         };
 
-        if !self.endpoint.is_member_address(incoming.from) {
-            self.handshakes.lock().await.tick().await;
-        }
+        self.pace_handshakes(incoming).await;
         match identity.accept(&self.endpoint.names().nodes, stream).await {
             Ok((stream, certified)) => {
-                lock(&incoming.state).certified = Some(certified);
+                let mut state = lock(&incoming.state);
+                state.encryption = Encryption::Certificate;
+                state.certified = Some(certified);
                 Some(stream)
             }
             Err(fault) => {
@@ -272,6 +293,31 @@ impl Server {
                 }
                 None
             }
+        }
+    }
+
+    async fn accept_key_tls(
+        &self,
+        incoming: &IncomingConnection,
+        stream: TcpStream,
+    ) -> Option<Stream> {
+        self.pace_handshakes(incoming).await;
+        match self.endpoint.keys().tls.accept(stream).await {
+            Ok(stream) => {
+                lock(&incoming.state).encryption = Encryption::ClusterKey;
+                Some(stream)
+            }
+            Err(error) => {
+                // If a peer has a different cluster key, its heartbeats are counted and reported.
+                tracing::debug!(from = %incoming.from, %error, "a TLS handshake failed");
+                None
+            }
+        }
+    }
+
+    async fn pace_handshakes(&self, incoming: &IncomingConnection) {
+        if !self.endpoint.is_member_address(incoming.from) {
+            self.handshakes.lock().await.tick().await;
         }
     }
 
@@ -291,7 +337,7 @@ impl Server {
         self: &Arc<Self>,
         incoming: &Arc<IncomingConnection>,
         close_token: &CancellationToken,
-        stream: Stream,
+        stream: &mut Stream,
     ) {
         let service = service_fn(|request| {
             let (server, incoming) = (Arc::clone(self), Arc::clone(incoming));

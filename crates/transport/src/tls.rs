@@ -28,11 +28,22 @@ use tokio_util::either::Either;
 /// A connection, encrypted or not.
 pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
+/// How a connection is encrypted.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Encryption {
+    /// The connection carries plain HTTP.
+    None,
+    /// Both ends have proven that they have the cluster key (`key_tls.rs`).
+    ClusterKey,
+    /// Both ends have presented their configured certificates.
+    Certificate,
+}
+
 /// The first byte of every TLS connection: a handshake record (RFC 8446, section 5.1). HTTP starts with a letter.
 pub(super) const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 
 /// Limit on the data buffered for sending on a connection.
-const MAX_SEND_BUFFER_BYTES: usize = 16 * 1024;
+pub(super) const MAX_SEND_BUFFER_BYTES: usize = 16 * 1024;
 
 /// A time after any certificate's expiry. Verifying at this time fails with an error that contains the expiry time.
 const FAR_FUTURE: Duration = Duration::from_secs(250_000_000_000);
@@ -44,7 +55,7 @@ const MAX_CHAIN_LENGTH: usize = 8;
 /// enabled at run time.
 #[derive(Clone, Debug, Default)]
 pub enum Tls {
-    /// TLS is disabled.
+    /// No certificates are configured.
     #[default]
     Off,
     /// TLS is used with peers that support it, and plaintext with the rest. For migrating between the other modes.

@@ -18,7 +18,7 @@ use vipward_host::state;
 use vipward_transport as transport;
 
 /// The version of the protocol between nodes. Nodes that are one minor version apart are compatible.
-const PROTOCOL_VERSION: (u16, u16) = (1, 1);
+const PROTOCOL_VERSION: (u16, u16) = (1, 2);
 
 /// Returns a node's link addresses, or none if the node has been removed from the configuration.
 fn listed(node: &config::Node) -> &[SocketAddr] {

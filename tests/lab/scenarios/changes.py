@@ -41,17 +41,17 @@ def node_by_node(lab):
     since = now()
     # when each daemon in its turn is replaced by one of the next version, the master's last,
     for node in (lab.witness, standby, master):
-        update(node, "1.2")
+        update(node, "1.3")
         # then old and new are a cluster, whichever are which.
         demand(lab.healthy()[0] is master, f"{master} does not lead any more")
     undisturbed(lab, since)
     # One that is two versions ahead is not understood: it is told which to take first, and nothing moves.
-    update(lab.witness, "1.4")
+    update(lab.witness, "1.5")
     for node in lab.balancers:
         wait_until(f"{node} alarms", lambda n=node: "redundancy-lost" in n.alarms())
-    said = "uses protocol version 1.4, but this node uses 1.2: upgrade one minor version at a time"
+    said = "uses protocol version 1.5, but this node uses 1.3: upgrade one minor version at a time"
     wait_until("the log says why", lambda: any(said in (node.directory / "log").read_text(encoding="utf-8") for node in lab.balancers))
-    update(lab.witness, "1.3")
+    update(lab.witness, "1.4")
     lab.harmless_from_now()
     demand(lab.healthy()[0] is master, f"{master} does not lead any more")
     undisturbed(lab, since)
@@ -64,7 +64,7 @@ def node_by_node(lab):
 @scenario("upgrade", "the master dies half-way: a newer standby is elected by an older witness")
 def half_way(lab):
     master, standby = lab.start()
-    update(lab.witness, "1.0")
+    update(lab.witness, "1.1")
     lab.healthy()
     wait_until("the witness may vote again", lambda: not lab.witness.status()["muted_ms"])
     account = crashes(lab, master, standby)

@@ -3,14 +3,13 @@
 from functools import partial
 
 from configuration import ARBITER
-from lab import LINK_PORT, demand, hold_for, wait_until
+from lab import LINK_PORT, demand, wait_until
 from records import now
 from scenarios import scenario
 from topology import link_address
 
-ICMP = "reject"
-RESET = "reject with tcp reset"
-VERDICTS = {"DROP": "drop", "ICMP rejection": ICMP, "TCP reset": RESET}
+DROP = "drop"
+VERDICTS = {"DROP": DROP, "ICMP rejection": "reject", "TCP reset": "reject with tcp reset"}
 # Refusals count only after the last idle connection has closed, which takes up to 11 s.
 IDLE_SECONDS = 11
 WATCH_SECONDS = 3
@@ -54,47 +53,18 @@ def moves_nothing(verdict, on_both, lab):
         block_peer(master, standby, verdict)
 
     wait_until(f"{standby} loses {master}", lambda: standby.journal("peer-down", since=since, peer=master.name))
-    if verdict == RESET:
-        wait_until(f"{standby} mistakes the resets for a crash", lambda: assumed_crashes(standby, since))
 
-    lab.unmoved(since, seconds=WATCH_SECONDS + (IDLE_SECONDS if verdict == ICMP else 0), served=True)
+    lab.unmoved(since, seconds=WATCH_SECONDS + (0 if verdict == DROP else IDLE_SECONDS), served=True)
     demand(not standby.elections_won(since=since), f"{standby} was elected")
-    demand(verdict == RESET or not any(assumed_crashes(host, since) for host in lab), "a node assumed a crash")
+    demand(not any(assumed_crashes(host, since) for host in lab), "a node assumed a crash")
 
     remove_rules(lab)
     lab.stays_with(master)
 
 
-def moves_at_most_once(lab):
-    """The resets close all connections immediately, so the standby may acquire the free record before the master does."""
-    master, standby = lab.start()
-
-    since = now()
-    block_peer(master, standby, RESET)
-    hold_for(IDLE_SECONDS + WATCH_SECONDS, "at most one move", lambda: len(lab.cloud.changes(since=since)) <= 1)
-
-    elections = [event for host in lab for event in host.elections_won(since=since)]
-    masters = [host for host in lab if host.group()["role"] == "master"]
-    demand(len(elections) <= 1 and len(masters) == 1, f"the masters are {masters} after {elections}")
-    lab.users.served_by(masters[0])
-
-    if masters == [standby]:
-        began, ended = elections[0]["boottime"], master.journal("role-changed", since=since)[0]["boottime"]
-        lab.timely(
-            (ended - began) * 1000 < lab.detection_ms, f"{master} logged the end of its lease late", began, ended
-        )
-
-    remove_rules(lab)
-    return f"{len(elections)} elections"
-
-
 def register(name, verdict, arbiter, on_both):
     title = f"{name} on {'both hosts' if on_both else 'one host'}, with {'an arbiter' if arbiter else 'a witness'}"
-    if verdict == RESET and arbiter and not on_both:
-        # The history checker allows no overlap of masters.
-        scenario("firewall", f"{title}: at most one move", arbiter=arbiter, judged=False)(moves_at_most_once)
-    else:
-        scenario("firewall", f"{title}: nothing moves", arbiter=arbiter)(partial(moves_nothing, verdict, on_both))
+    scenario("firewall", f"{title}: nothing moves", arbiter=arbiter)(partial(moves_nothing, verdict, on_both))
 
 
 for rule in VERDICTS.items():

@@ -55,6 +55,12 @@ class Sniffed:
         return any(part[at : at + 32] in seen for part in (raw, *encoded) for at in range(0, max(len(part) - 32, 1), 16))
 
 
+def start_unencrypted(node):
+    """Starts the daemon with protocol 1.1, whose file transfers the sniffer can read."""
+    node.daemon.command = [*node.daemon.command[:6], "--protocol", "1.1"]
+    node.start()
+
+
 def pulls(node, since, outcome):
     return node.journal("pull-finished", since=since, outcome=outcome)
 
@@ -77,7 +83,7 @@ def repaired(lab):
     back = now()
     with Sniffed(lab, leader) as sniffed:
         # when it starts,
-        absent.start()
+        start_unencrypted(absent)
         # then it becomes like the master, its own name kept, by one repair, and is ready after a probation;
         went_through_probation(absent, back)
     as_the_leader(absent, leader)
@@ -108,7 +114,7 @@ def key_differs(lab):
     back = now()
     with Sniffed(lab, leader) as sniffed:
         # when it starts, then the repair says what a person has to do, and nothing is changed;
-        absent.start()
+        start_unencrypted(absent)
         told = alarm(absent, "pull-failed", "/etc/nginx/ssl/site.key")
         done = absent.command("diff", leader.name)
         content = absent.command("diff", leader.name, "--json")

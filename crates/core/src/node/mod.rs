@@ -122,11 +122,17 @@ impl Node {
             }
             Input::ConnectRefused { peer, link, tried_at } => {
                 // Without `crash_detection`, a refused connection does not prove a crash, because it may
-                // come from a firewall.
+                // come from a proxy.
                 if self.shared.config.timing.crash_detection
                     && let Some(peer) = self.shared.member_mut(peer)
                 {
                     peer.connect_refused(now, link, tried_at);
+                }
+            }
+            Input::SilentConnectionClosed { peer, boot }
+            | Input::NoSilentConnection { peer, boot } => {
+                if let Some(peer) = self.shared.member_mut(peer) {
+                    peer.trust_refusals(boot);
                 }
             }
             Input::Refused { peer: node, differs } => {

@@ -77,6 +77,20 @@ pub enum Input {
         /// When the attempt began, on this node's clock.
         tried_at: Timestamp,
     },
+    /// A peer's silent connection ended with a FIN, which a daemon sends only by exiting (rule: crash evidence).
+    SilentConnectionClosed {
+        /// The peer at the other end.
+        peer: NodeId,
+        /// The process that had accepted the connection.
+        boot: BootId,
+    },
+    /// Only for 0.6.0 peers: a process has announced a protocol without silent connections.
+    NoSilentConnection {
+        /// The peer that announced the protocol.
+        peer: NodeId,
+        /// The peer's boot ID.
+        boot: BootId,
+    },
     /// A peer rejected a request from this node. The rejection is not authenticated, so it never grants a vote or a
     /// lease. It affects messages to operators, and can block joining and bootstrapping.
     Refused {

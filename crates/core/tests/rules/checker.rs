@@ -275,6 +275,9 @@ impl Checker {
         let peer = self.other(from);
         self.forget_promise_to(peer);
         let boot = boot(peer, u128::from(incarnation));
+        if kind == 0 {
+            self.step(Input::SilentConnectionClosed { peer, boot });
+        }
         self.step(match kind {
             0 => Input::ConnectRefused { peer, link: LINK, tried_at: self.rig.now },
             1 => Input::BootAnswered { peer, boot, link: LINK },

@@ -1,4 +1,4 @@
-//! Firewalls whose TCP resets make a running daemon look crashed (rule: refuted crash).
+//! Firewalls and proxies that refuse connections to a running daemon (rule: crash evidence, rule: refuted crash).
 
 use vipward_core::*;
 
@@ -25,6 +25,14 @@ fn pair_after_partition() -> Net {
     net
 }
 
+/// Only for 0.6.0 peers: makes each load balancer's process one that accepts no silent connection.
+fn without_silent_connections(mut net: Net) -> Net {
+    for (node, peer) in [(A, B), (B, A)] {
+        net.input(node, Input::NoSilentConnection { peer, boot: boot(peer, 1) });
+    }
+    net
+}
+
 /// A witness that has just concluded from a refused connection that the master has crashed.
 fn witness_after_refusal() -> Rig {
     let mut rig = witness();
@@ -35,10 +43,57 @@ fn witness_after_refusal() -> Rig {
 }
 
 #[test]
-fn resets_on_both_nodes_cause_at_most_one_overlap_which_ends_with_lease() {
-    for (start, lease) in [(Net::settled_pair(), LEASE), (pair_after_partition(), RECORD_LEASE)] {
+fn resets_on_both_nodes_cause_no_overlap() {
+    for start in [Net::settled_pair(), pair_after_partition()] {
         for phase in 0..10 {
             let mut net = start.clone();
+            net.run(H * phase / 10);
+
+            net.reset_port(A);
+            net.reset_port(B);
+            net.run(H * 60);
+
+            assert_eq!((net.masters(), elections(&net), net.moves.len()), (vec![A], 0, 0));
+        }
+    }
+}
+
+#[test]
+fn refusals_prove_crash_only_with_fin_of_same_process() {
+    for (incarnation, is_proof) in [(None, false), (Some(2), false), (Some(1), true)] {
+        let mut rig = standby_of(config(B));
+        let tried_at = rig.now;
+        let mut out = rig.input(Input::ConnectRefused { peer: A, link: LINK, tried_at });
+        if let Some(boot) = incarnation.map(|incarnation| boot(A, incarnation)) {
+            out.extend(rig.input(Input::SilentConnectionClosed { peer: A, boot }));
+        }
+
+        assert_eq!(!requests(&out).is_empty(), is_proof, "{incarnation:?}");
+    }
+}
+
+#[test]
+fn fin_without_refusals_proves_no_crash() {
+    let mut rig = standby_of(config(B));
+    let out = rig.input(Input::SilentConnectionClosed { peer: A, boot: boot(A, 1) });
+    assert_eq!(requests(&out), []);
+}
+
+#[test]
+fn refusals_alone_prove_crash_of_process_without_silent_connections() {
+    let mut rig = standby_of(config(B));
+    rig.input(Input::NoSilentConnection { peer: A, boot: boot(A, 1) });
+
+    let tried_at = rig.now;
+    let out = rig.input(Input::ConnectRefused { peer: A, link: LINK, tried_at });
+    assert_eq!(candidacy(&out).cause, Cause::MasterCrashed);
+}
+
+#[test]
+fn resets_without_silent_connections_cause_at_most_one_overlap_which_ends_with_lease() {
+    for (start, lease) in [(Net::settled_pair(), LEASE), (pair_after_partition(), RECORD_LEASE)] {
+        for phase in 0..10 {
+            let mut net = without_silent_connections(start.clone());
             net.run(H * phase / 10);
 
             net.overlap_allowed_until = net.now + H + lease;
@@ -54,7 +109,7 @@ fn resets_on_both_nodes_cause_at_most_one_overlap_which_ends_with_lease() {
 
 #[test]
 fn resets_do_not_free_record_that_master_acquired_during_partition() {
-    let mut net = Net::settled_pair();
+    let mut net = without_silent_connections(Net::settled_pair());
     net.reset_port(B);
     net.run(H * 2);
     assert_eq!(net.storage.holder().as_deref(), Some("lb-a"));

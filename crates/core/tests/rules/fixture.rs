@@ -246,10 +246,12 @@ impl Rig {
         }
     }
 
-    /// Reports that a connection attempt to `peer`, started now, was refused.
+    /// Reports the FIN of the silent connection with `peer`, and that a connection attempt, started now, was refused.
     pub(crate) fn connection_refused(&mut self, peer: NodeId, link: LinkId) -> Vec<Output> {
-        let tried_at = self.now;
-        self.input(Input::ConnectRefused { peer, link, tried_at })
+        let (boot, tried_at) = (boot(peer, self.incarnations[peer.index()]), self.now);
+        let mut out = self.input(Input::SilentConnectionClosed { peer, boot });
+        out.extend(self.input(Input::ConnectRefused { peer, link, tried_at }));
+        out
     }
 
     /// The result that a cloud API read of the first address's owner would have now.

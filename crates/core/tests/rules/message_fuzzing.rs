@@ -275,6 +275,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
         }
         9 => Input::ConnectRefused { peer: from, link, tried_at: Timestamp::from_nanos(rng.big()) },
         10 => Input::Connections { peer: from, open: rng.n(3) as u16 },
+        _ if rng.n(2) == 0 => Input::SilentConnectionClosed { peer: from, boot },
         _ => Input::BootAnswered { peer: from, boot, link },
     }
 }

@@ -200,7 +200,9 @@ impl Net {
     /// The process is killed; its peers see their connections close.
     pub(crate) fn kill(&mut self, id: NodeId) {
         self.hosts[id.index()].node = None;
+        let boot = self.hosts[id.index()].boot;
         for peer in self.ids().filter(|peer| *peer != id) {
+            self.later(peer, Input::SilentConnectionClosed { peer: id, boot });
             self.later(peer, Input::Connections { peer: id, open: 0 });
         }
     }

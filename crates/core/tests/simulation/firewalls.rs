@@ -1,4 +1,4 @@
-//! An extra run of a seed, in which firewalls block the heartbeat port of running daemons (rule: refuted crash).
+//! An extra run of a seed, in which firewalls block the heartbeat port of running daemons (rule: crash evidence).
 
 use vipward_core::{EventKind, Output};
 
@@ -12,6 +12,8 @@ use crate::world::World;
 const ACTIONS: usize = 12;
 /// The share of seeds with this run, among those without and with an arbiter.
 const SAMPLED_PERCENT: [u64; 2] = [10, 50];
+/// The share of these runs whose daemons have no silent connections (rule: refuted crash).
+const PREVIOUS_PROTOCOL_PERCENT: u64 = 40;
 
 impl World {
     pub(crate) fn has_firewall_run(&self, rng: &mut Rng) -> bool {
@@ -22,6 +24,7 @@ impl World {
     pub(crate) fn run_firewalls(&mut self, rng: &mut Rng) {
         let lease = self.plan.storage.as_ref().map_or(0, |it| it.lease).max(self.plan.lease);
         self.period = Period::Firewalls;
+        self.lacks_silent_connections = rng.percent(PREVIOUS_PROTOCOL_PERCENT);
         self.plan.permanent_faults.clear();
         self.make_faults_permanent();
         self.remove_firewalls_and_boot();
@@ -76,7 +79,7 @@ impl World {
 
     /// Informs the checker if `output` shows that `node` has mistaken a firewall's resets for a crash.
     pub(crate) fn note_faked_crash(&mut self, node: usize, output: &Output) {
-        if self.period == Period::Firewalls
+        if self.lacks_silent_connections
             && let Output::Event(event) = output
             && let EventKind::PeerDown { peer, reason } = event.kind
             && reason.contains("connections are refused")

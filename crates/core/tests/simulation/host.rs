@@ -108,6 +108,8 @@ pub(crate) struct Connections {
     pub(crate) incarnation: u32,
     /// One bit per link, which is set while the link has open connections.
     pub(crate) open: u8,
+    /// One bit per link, which is set while the link has a silent connection.
+    pub(crate) silent: u8,
 }
 
 impl Host {

@@ -4,7 +4,7 @@
 use vipward_core::{Answer, Input, LinkId, Mismatch, NodeId, Request, RequestId, Timestamp};
 
 use crate::clock::Nanos;
-use crate::host::LINKS;
+use crate::host::{Connections, LINKS};
 use crate::observer::Asked;
 use crate::plan::MACHINES;
 use crate::world::{Event, World};
@@ -311,12 +311,19 @@ impl World {
     }
 
     /// Tells the node `route.from` that its connection to the peer process named in `route` has closed.
-    pub(crate) fn connection_closed(&mut self, route: Route) {
+    pub(crate) fn connection_closed(&mut self, route: Route, has_fin: bool) {
         let Route { from, to, link, from_incarnation, to_incarnation, .. } = route;
-        if !self.reaches(from, from_incarnation, || Event::ConnectionClosed { route }) {
+        if !self.reaches(from, from_incarnation, || Event::ConnectionClosed { route, has_fin }) {
             return;
         }
-        if to_incarnation == Some(self.hosts[from].connections[to].incarnation) {
+
+        let Connections { incarnation, silent, .. } = self.hosts[from].connections[to];
+        if to_incarnation == Some(incarnation) {
+            self.hosts[from].connections[to].silent &= !(1 << link);
+            if has_fin && silent >> link & 1 == 1 {
+                let (peer, boot) = (NodeId(to as u8), self.boots[to][incarnation as usize]);
+                self.step(from, Input::SilentConnectionClosed { peer, boot });
+            }
             self.disconnected(from, to, None, link);
         }
     }
@@ -343,10 +350,16 @@ impl World {
             return;
         }
         if connections.incarnation < incarnation {
-            connections.open = 0; // The old process is gone, and its sockets with it.
+            *connections = Connections::default(); // The old process is gone, and its sockets with it.
         }
         connections.incarnation = incarnation;
         connections.open |= 1 << link;
+        if self.lacks_silent_connections {
+            let boot = self.boots[peer][incarnation as usize];
+            self.step(at, Input::NoSilentConnection { peer: NodeId(peer as u8), boot });
+        } else {
+            connections.silent |= 1 << link;
+        }
         self.report_connections(at, peer);
     }
 
@@ -374,7 +387,7 @@ impl World {
                 let to_incarnation = Some(incarnation);
                 let route =
                     Route { from: peer, to: node, link, from_incarnation, to_incarnation, sent: 0 };
-                let event = || Event::ConnectionClosed { route };
+                let event = || Event::ConnectionClosed { route, has_fin: !silent };
                 if silent {
                     if self.rng.percent(50) {
                         let late = self.rng.between(self.plan.heartbeat, 4 * self.plan.lease);
@@ -396,7 +409,7 @@ impl World {
                 (self.hosts[from].incarnation, Some(self.hosts[to].incarnation));
             for link in 0..self.plan.links(a, b) {
                 let route = Route { from, to, link, from_incarnation, to_incarnation, sent: 0 };
-                self.queue.push(self.now, Event::ConnectionClosed { route });
+                self.queue.push(self.now, Event::ConnectionClosed { route, has_fin: false });
             }
         }
     }

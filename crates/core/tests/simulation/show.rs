@@ -103,6 +103,9 @@ pub(crate) fn input(plan: &Plan, input: &Input) -> String {
         Input::ConnectRefused { peer, link, .. } => {
             format!("{}/{} refuses", plan.name(peer.index()), link.0)
         }
+        Input::SilentConnectionClosed { peer, .. } => {
+            format!("FIN from {}", plan.name(peer.index()))
+        }
         Input::Connections { peer, open } => {
             format!("{open} connections with {}", plan.name(peer.index()))
         }

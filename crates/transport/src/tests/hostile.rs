@@ -30,7 +30,7 @@ pub(super) fn forge_as(method: &str, envelope: &Envelope, path: &str, body: &[u8
 /// A valid envelope for a request from `b` to `a`.
 pub(super) fn from_b(sequence: u64) -> Envelope {
     Envelope {
-        version: (1, 0),
+        version: (1, 2),
         cluster: "test".into(),
         from: "b".into(),
         to: "a".into(),
@@ -71,7 +71,7 @@ async fn invalid_requests_are_rejected_and_counted() {
         (other(|e| e.from = "a".into()), Rejection::Stranger, "403"),
         (other(|e| e.to = "b".into()), Rejection::Stranger, "403"),
         (other(|e| e.version = (2, 0)), Rejection::Version, "400"),
-        (other(|e| e.version = (1, 2)), Rejection::Version, "400"),
+        (other(|e| e.version = (1, 4)), Rejection::Version, "400"),
         (other(|e| e.link = LinkId(1)), Rejection::Malformed, "400"),
         (forge(&from_b(1), path, &huge), Rejection::Oversized, "413"),
         (forge(&from_b(1), "/v1/nothing", &body), Rejection::Malformed, "404"),

@@ -8,7 +8,7 @@ use vipward_manifest::{Entry, EntryName, Hash, Manifest};
 
 use super::super::fetch::FetchLimits;
 use super::super::header::Envelope;
-use super::hostile::{forge_as, from_b};
+use super::hostile::forge_as;
 use super::*;
 
 /// A mock of the configuration manifest (file list) and file contents that a node serves to its peers.
@@ -25,7 +25,7 @@ pub(super) struct Store {
 pub(super) type SharedStore = Arc<Mutex<Store>>;
 
 impl Store {
-    fn put(&mut self, name: &EntryName, digest: u8, content: &[u8]) {
+    pub(super) fn put(&mut self, name: &EntryName, digest: u8, content: &[u8]) {
         self.digest = None;
         self.manifest.entries.insert(name.clone(), entry(digest, content.len()));
         self.contents.insert(name.clone(), content.to_vec());
@@ -104,6 +104,11 @@ async fn nodes(before: impl FnMut(&mut Store) + Send + 'static) -> (Node, Node, 
     let shared_store = SharedStore::default();
     drop(serve(b.transport.serve_queries(), &shared_store, before));
     (a, b, shared_store)
+}
+
+/// An envelope of protocol 1.1, whose queries are answered without TLS.
+fn from_b(sequence: u64) -> Envelope {
+    Envelope { version: (1, 1), ..super::hostile::from_b(sequence) }
 }
 
 /// The daemon's timeouts, with quick retries.

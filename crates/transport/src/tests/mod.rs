@@ -4,11 +4,13 @@
 
 mod certificates;
 mod cost;
+mod encryption;
 mod fetch_latency;
 mod hostile;
 mod links;
 mod manifests;
 mod rogue;
+mod silent;
 mod tls;
 mod votes;
 
@@ -48,7 +50,7 @@ fn pair(links: usize) -> Settings {
     let nodes = vec![node("a"), node("b")];
     Settings {
         cluster: "test".into(),
-        version: (1, 0),
+        version: (1, 2),
         me: A,
         boot: BootId(0xa),
         listen: nodes[0].links.clone(),

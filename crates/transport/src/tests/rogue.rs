@@ -58,7 +58,8 @@ async fn rogue(at: SocketAddr, behaviour: Behaviour) -> Arc<AtomicUsize> {
     request_count
 }
 
-async fn misbehave(mut stream: TcpStream, behaviour: Behaviour, request_count: Arc<AtomicUsize>) {
+async fn misbehave(stream: TcpStream, behaviour: Behaviour, request_count: Arc<AtomicUsize>) {
+    let mut stream = Keys::parse(KEY).unwrap().tls.accept(stream).await.unwrap();
     loop {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -92,7 +93,7 @@ async fn misbehave(mut stream: TcpStream, behaviour: Behaviour, request_count: A
             }
             RogueResponse::Nothing => return std::future::pending().await,
         };
-        if stream.write_all(&bytes).await.is_err() {
+        if stream.write_all(&bytes).await.is_err() || stream.flush().await.is_err() {
             return;
         }
     }

@@ -101,6 +101,16 @@ impl PeerQuery {
         .contains(&path)
     }
 
+    /// Whether the query and its answer must be encrypted. The other answers reveal no more than heartbeats do.
+    pub(crate) fn is_private(&self) -> bool {
+        match self {
+            Self::Page { .. } | Self::Chunk { .. } | Self::Journal { .. } => true,
+            Self::HostMetrics | Self::HeartbeatStats | Self::Lvs { .. } | Self::Bridge { .. } => {
+                false
+            }
+        }
+    }
+
     /// Encodes the path and query string. Returns `None` if they exceed the length limit, as with a very long name.
     pub(crate) fn target(&self) -> Option<String> {
         let mut query = form_urlencoded::Serializer::new(String::new());

@@ -1,5 +1,6 @@
-//! The exemption from invariants I1, I4, I5 and I9 for a crash that a firewall has faked. It applies once to each pair of
-//! processes, and ends with the lease of the process that appeared to crash.
+//! Only for 0.6.0 peers: the exemption from invariants I1, I4, I5 and I9 for a crash that a firewall has faked. It applies
+//! only without silent connections, once to each pair of processes, and ends with the lease of the process that appeared
+//! to crash.
 
 use vipward_core::BootId;
 
@@ -49,11 +50,10 @@ impl Observer {
     /// Whether the lease of `node` may overlap with that of a successor.
     ///
     /// EXEMPTION: I1, I9. The first time that a daemon mistakes a firewall's TCP resets for the crash of a particular
-    /// incarnation, that incarnation's lease may overlap with a successor's. The exemption lasts one heartbeat interval
-    /// plus one lease, which is the arbiter lease if the incarnation holds the arbiter's vote. The simulation injects
-    /// such firewalls in an extra run, whose only other faults are crashes. The lab scenario that allows this overlap
-    /// counts elections and moves instead of running the checker. Reason: Until the next sign of life, the resets
-    /// cannot be told from a crash (rule: refuted crash).
+    /// incarnation without silent connections, that incarnation's lease may overlap with a successor's. The exemption
+    /// lasts one heartbeat interval plus one lease, which is the arbiter lease if the incarnation holds the arbiter's
+    /// vote. The simulation injects such firewalls in an extra run, whose only other faults are crashes. Reason: Until
+    /// the next sign of life, the resets cannot be told from a crash (rule: refuted crash).
     pub(crate) fn may_overlap(&self, node: usize, real: Nanos) -> bool {
         let victim = &self.incarnations[node];
         let holds_record =
