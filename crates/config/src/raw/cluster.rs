@@ -32,9 +32,9 @@ pub(crate) struct RawTiming {
     /// `on_stop = "hold"`, a stopped master keeps its VIPs for this long.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
     pub restart_grace: HumanDuration,
-    /// Whether a refused heartbeat connection is taken as proof that the master's daemon has crashed. If true, a
-    /// standby takes over without waiting for the master's lease to expire. Disable this option if a proxy or firewall
-    /// can refuse connections to a daemon that is still running.
+    /// Whether closed and refused heartbeat connections are taken as proof that the master's daemon has crashed. If
+    /// true, a standby takes over without waiting for the master's lease to expire. Disable this option if the nodes
+    /// connect through a TCP proxy, which can exit while the daemon is still running.
     pub crash_detection: bool,
     /// What a master does when its daemon stops.
     pub on_stop: RawOnStop,
