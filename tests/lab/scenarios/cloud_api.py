@@ -98,7 +98,7 @@ def late_call_fast(lab):
     lab.users.served_by(master)
     demand(len(lab.cloud.changes(since=landed["landed"])) == 1, f"calls: {lab.cloud.changes(since=landed['landed'])}")
     # and the journal says what was repaired.
-    wait_until("the repair is journaled", lambda: master.journal("call-finished", since=landed["landed"], outcome="ok"))
+    wait_until("the repair is journaled", lambda: master.journal("ownership-changed", since=landed["landed"], reason="claimed"))
     entries = [e for e in master.journal(group="web") if e["boottime"] >= landed["landed"] and not e["event"].startswith("alarm-")]
     told = [(e["event"], e.get("reason") or e.get("outcome")) for e in entries]
     wanted = [
