@@ -1,12 +1,13 @@
-"""The consistency check in a cluster of two releases. `tests/run upgrade` runs this scenario."""
+"""The consistency check and `sync` in a cluster of two releases. `tests/run upgrade` runs these scenarios."""
 
+import subprocess
 import time
 from pathlib import Path
 
 from lab import demand
 from records import now
 from scenarios import gate, scenario
-from scenarios.addresses import PREVIOUS
+from scenarios.addresses import PREVIOUS, replace_program
 from scenarios.gate_rollout import quarantined
 
 
@@ -61,6 +62,34 @@ def upgrade_with_consistency_check(lab):
     lab.expect(moves={"web": [2, 2]}, master={"web": master.name})
 
 
+def sync_in_mixed_pairs(lab):
+    previous, current = Path(PREVIOUS).resolve(), lab.world.binary
+    master, standby = lab.start()
+
+    for limit, of_master, of_standby in ((61, current, previous), (62, previous, current)):
+        # Given load balancers of different releases, when the master gets a new setting,
+        replace_program(lab, standby, of_standby)
+        replace_program(lab, master, of_master)
+        setting = f"moves_per_hour = {limit}"
+        master.config.write_text(master.config.read_text().replace(f"moves_per_hour = {limit - 1}", setting))
+        demand(master.command("reload").returncode == 0, f"{master} has refused the setting")
+
+        # then the standby copies it.
+        command = [of_standby, "sync", "--yes", "--config", standby.config, "--socket", standby.socket]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        demand(done.returncode == 0 and setting in standby.config.read_text(), f"the sync has failed: {done}")
+
+    lab.expect(lost_requests_allowed=0)
+    lab.stays_with(master)
+
+
 if PREVIOUS:
+    scenario(
+        "upgrade",
+        "from the previous release: `sync` works in both mixed pairs",
+        timing={"on_stop": "hold", "probation": "1s"},
+        limits={"moves_per_hour": 60},
+    )(sync_in_mixed_pairs)
+
     title = "from the previous release with a consistency check: only a missed change is quarantined"
     scenario("upgrade", title, **gate.GATE)(upgrade_with_consistency_check)
