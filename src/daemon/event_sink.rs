@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::names::Names;
@@ -12,6 +11,7 @@ use vipward_admin::telemetry::{Metrics, Traces};
 use vipward_core::{CheckState, Event, EventKind};
 use vipward_host::checks::FailureReasons;
 use vipward_sys::clock;
+use vipward_sys::redaction::Redacted;
 
 use super::drills::DrillTracker;
 use super::event_loop::TimedEvent;
@@ -59,7 +59,7 @@ pub(crate) async fn run(
             match entry {
                 Entry::Event(TimedEvent { at, event }) => {
                     let record = Record::from_event(&event, &names).happened_at(at);
-                    journal.write(record.with("reason", failed_check(&event, &reasons)));
+                    journal.write(record.with_reason(failed_check(&event, &reasons).as_ref()));
                     drills.after(&event);
                 }
                 Entry::Summary(summary) => journal.write(summary.record(&names)),
@@ -68,10 +68,10 @@ pub(crate) async fn run(
     }
 }
 
-/// The failure reason if the event reports a failing check, and null otherwise.
-fn failed_check(event: &Event, reasons: &FailureReasons) -> Value {
+/// The failure reason if the event reports a failing check.
+fn failed_check(event: &Event, reasons: &FailureReasons) -> Option<Redacted> {
     if let EventKind::CheckChanged { check, state: CheckState::Failing } = event.kind {
-        return reasons.get(check).into();
+        return reasons.describe(check);
     }
-    Value::Null
+    None
 }

@@ -71,7 +71,7 @@ fn servers(
         document.checked = server.is_checked;
         document.passed_within_ms = passing_since(server, on_master)
             .and_then(|since| u64::try_from(since.elapsed().as_millis()).ok());
-        document.reason = server.reason.as_deref().map(str::to_owned);
+        document.reason = server.reason.as_ref().map(ToString::to_string);
     }
 
     servers.into_values().collect()

@@ -54,7 +54,11 @@ impl AdminHandler {
 
         let node = self.names.borrow().my_name().to_owned();
         let failures = weighted.iter().filter_map(|(id, check)| {
-            Some(format!("check {} on {node} failed: {}", check.name, self.reasons.get(*id)?))
+            Some(format!(
+                "check {} on {node} failed: {}",
+                check.name,
+                self.reasons.describe(*id)?.full()
+            ))
         });
         failures.collect()
     }

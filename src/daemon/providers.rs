@@ -139,14 +139,23 @@ impl ProviderSet {
         notes
     }
 
+    /// The operators' form of a problem or an unproven permission of the last preflight.
+    pub(crate) fn preflight_details(&self, public: &str) -> String {
+        self.programs.preflight_details(public).unwrap_or_else(|| public.to_owned())
+    }
+
     /// Converts the problems of the preflight that has just run, and its notes, to findings of `vipward check --cloud`.
     pub(crate) fn preflight_findings(&self, problems: Vec<String>) -> Vec<CheckFinding> {
         let PreflightNotes { unproven, warnings, .. } = self.preflight_notes();
         let passed = (problems.is_empty() && unproven.is_empty())
             .then(|| (FindingSeverity::Ok, "every call that a failover needs is permitted".into()));
 
-        let problems = problems.into_iter().map(|problem| (FindingSeverity::Error, problem));
-        let unproven = unproven.into_iter().map(|reason| format!("permission unproven: {reason}"));
+        let problems = problems
+            .iter()
+            .map(|problem| (FindingSeverity::Error, self.preflight_details(problem)));
+        let unproven = unproven
+            .iter()
+            .map(|reason| format!("permission unproven: {}", self.preflight_details(reason)));
         let warnings = unproven.chain(warnings).map(|warning| (FindingSeverity::Warning, warning));
 
         let all = passed.into_iter().chain(problems).chain(warnings);

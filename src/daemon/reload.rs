@@ -17,6 +17,7 @@ use vipward_core::Timestamp;
 use vipward_core::{AlarmName, Clearance, Digest, Input};
 use vipward_host::consistency::{REFRESH_TIMEOUT, Settings, scan_once};
 use vipward_sys::clock;
+use vipward_sys::redaction::Redacted;
 use vipward_transport as transport;
 
 use super::admin_handler::AdminHandler;
@@ -30,6 +31,8 @@ use super::{reload_addresses, translate};
 
 /// How often the configuration file is read again after a rejected reload.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The public form of an error that may quote a setting.
+const UNUSABLE_SETTINGS: &str = "the settings cannot be used on this machine";
 
 /// The state that a reload reads and changes.
 struct Reloader<'a> {
@@ -54,12 +57,12 @@ enum RejectionCause {
 /// Why a reload was rejected.
 struct Rejection {
     /// One problem on each line.
-    problems: String,
+    problems: Redacted,
     /// Whether the file is valid, and each problem already names the procedure for its change.
     is_file_valid: bool,
 }
 
-impl<Text: Into<String>> From<Text> for Rejection {
+impl<Text: Into<Redacted>> From<Text> for Rejection {
     fn from(problems: Text) -> Self {
         Self { problems: problems.into(), is_file_valid: false }
     }
@@ -171,7 +174,8 @@ async fn contents_after_restart(daemon: &Daemon) -> Option<Digest> {
 fn describe(result: &mut ReloadDocument, outcome: &Result<(), Rejection>, path: &Path) {
     result.accepted = outcome.is_ok();
     if let Err(Rejection { problems, .. }) = outcome {
-        let lines = problems.lines().map(|line| line.strip_prefix("error: ").unwrap_or(line));
+        let lines =
+            problems.full().lines().map(|line| line.strip_prefix("error: ").unwrap_or(line));
         result.problems = lines.map(str::to_owned).collect();
     }
 
@@ -253,12 +257,12 @@ impl Reloader<'_> {
                 self.report_rejection(Some((what, &rejection))).await;
 
                 let problems = rejection.problems;
-                for problem in problems.lines() {
+                for problem in problems.full().lines() {
                     tracing::error!("reload refused, nothing was changed: {problem}");
                 }
                 let path = self.daemon.options.config.display().to_string();
                 let record = Record::new("reload-refused").with("path", path).with("by", by);
-                self.daemon.journal.write(record.with("reason", problems));
+                self.daemon.journal.write(record.with_reason(Some(&problems)));
             }
         }
 
@@ -287,9 +291,12 @@ impl Reloader<'_> {
 
         self.refused = refused.map(|(what, _)| what);
         let problems = refused.map(|(_, rejection)| {
-            let reasons = rejection.problems.lines().collect::<Vec<_>>().join("; ");
+            let reasons = rejection.problems.public().lines().collect::<Vec<_>>().join("; ");
             let remedy = match rejection.is_file_valid {
                 true => "or restore the file and run `sudo vipward reload`",
+                false if rejection.problems.details().is_some() => {
+                    "fix the file before the daemon restarts, and run `sudo vipward reload`, which shows the details"
+                }
                 false => {
                     "fix the file before the daemon restarts, and run `sudo vipward reload`"
                 }
@@ -322,7 +329,7 @@ impl Reloader<'_> {
             None => config::load(&path),
         };
         let config = from_disk("the configuration", load).await?;
-        let config = config.map_err(|errors| errors.to_string())?;
+        let config = config.map_err(|errors| errors.redacted())?;
 
         for (key, change) in config.changes_since(&self.daemon.identified.config) {
             result.changes.push(KeyChangeDocument { key, change: change.as_str().to_owned() });
@@ -335,7 +342,7 @@ impl Reloader<'_> {
             ).into());
         }
         let new = identify_in(config, &self.daemon.options.config, Some(node)).await;
-        let new = new.map_err(|error| error.to_string())?;
+        let new = new.map_err(|error| Redacted::new(UNUSABLE_SETTINGS, error.to_string()))?;
         let new = new.in_places_of(&self.daemon.identified);
 
         let mut refusals = restart_only_changes(
@@ -343,8 +350,9 @@ impl Reloader<'_> {
             &new.config,
             &self.daemon.identified.name,
         );
-        let core = translate::core(&new.config, &new.name).map_err(|error| error.to_string())?;
-        let core = Arc::new(core);
+        let core = translate::core(&new.config, &new.name);
+        let core =
+            Arc::new(core.map_err(|error| Redacted::new(UNUSABLE_SETTINGS, error.to_string()))?);
         let of_core = self.subsystems.handler.refusals(Arc::clone(&core)).await;
         if new.config.nodes.len() > transport::MAX_NODE_IDS {
             refusals.push("[[nodes]]: too many membership changes since the daemon started; restart the daemon".into());
@@ -352,7 +360,7 @@ impl Reloader<'_> {
         refusals.extend(reload_addresses::refusals(self.daemon, &new).await);
         refusals.extend(of_core.ok_or("the daemon is stopping")?);
         if !refusals.is_empty() {
-            return Err(Rejection { problems: refusals.join("\n"), is_file_valid: true });
+            return Err(Rejection { problems: refusals.join("\n").into(), is_file_valid: true });
         }
 
         // A membership change takes effect only once it is on disk (rule: stored membership).
@@ -365,18 +373,15 @@ impl Reloader<'_> {
         let file = new.config.clone();
         let unfit = from_disk("the key file", move || machine_problems(&file, full_disk)).await?;
         if !unfit.is_empty() {
-            return Err(unfit
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join("\n")
-                .into());
+            let problems: Vec<_> = unfit.iter().map(config::ConfigProblem::redacted).collect();
+            return Err(Redacted::join(&problems, "\n").into());
         }
 
         // A key rotation changes the file's content but not its path, so every reload reads it.
         let path = new.config.key_file.clone();
         let keys = from_disk("the key file", move || read_keys(&path)).await?;
-        let keys = keys.map_err(|error| error.to_string())?;
+        let keys =
+            keys.map_err(|error| Redacted::new("security.key_file: rejected", error.to_string()))?;
         let certificates = self.read_certificates(&new).await?;
 
         // Nothing above this point may have a side effect.

@@ -12,6 +12,7 @@ use vipward_config::Config;
 use vipward_core::{NodeId, RoleName};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::Load;
+use vipward_sys::redaction::Redacted;
 use vipward_sys::{clock, procfs};
 
 use super::admin_handler::AdminHandler;
@@ -28,12 +29,14 @@ const UNRESOLVED_ADDRESS: &str = "the daemon cannot resolve a variable in a `bin
 #[derive(Default)]
 pub(super) struct Warnings {
     examination: Vec<String>,
+    checks: Vec<Redacted>,
     pub(super) certificates: Vec<String>,
 }
 
 impl Warnings {
     pub(super) fn all(&self) -> Vec<String> {
-        [&self.examination[..], &self.certificates].concat()
+        let checks = self.checks.iter().map(ToString::to_string);
+        [self.examination.clone(), checks.collect(), self.certificates.clone()].concat()
     }
 }
 
@@ -84,10 +87,13 @@ pub(super) async fn watch(
         warnings.extend(handler.consistency.snapshot().and_then(|scan| {
             site::transmitted_files_warning(&scan.manifest, config.consistency.applied.as_ref())
         }));
-        if let Some(balancer) = handler.reasons.balancer() {
-            warnings.extend(site::fit::review_checks(&config, me, &balancer.listeners).await);
-        }
-        handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).examination = warnings;
+        let checks = match handler.reasons.balancer() {
+            Some(balancer) => site::fit::review_checks(&config, me, &balancer.listeners).await,
+            None => Vec::new(),
+        };
+
+        let mut published = handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        (published.examination, published.checks) = (warnings, checks);
     }
 }
 

@@ -185,8 +185,7 @@ impl VipProbes {
         };
         self.metrics.probe_state(&group.name, passed);
 
-        // The query may hold a secret.
-        let url = target.to_string().split('?').next().map(str::to_owned);
+        let url = Some(target.to_string());
         let document = ProbeDocument { state: state.into(), reason, url };
         self.results.send_modify(|results| drop(results.insert(group.name.clone(), document)));
     }

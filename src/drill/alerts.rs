@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::interval;
 use tokio_util::task::AbortOnDropHandle;
 use vipward_sys::http::{self, HttpTarget};
+use vipward_sys::redaction::public_url;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum size of a response from Alertmanager.
@@ -95,7 +96,7 @@ async fn watch(managers: Vec<String>, cluster: String, known: Arc<Mutex<(Alerts,
                     problems.remove(manager);
                 }
                 Err(problem) => {
-                    problems.insert(manager, format!("{manager}: {problem}"));
+                    problems.insert(manager, format!("{}: {problem}", public_url(manager)));
                 }
             }
 
@@ -110,7 +111,7 @@ async fn ask(manager: &str, cluster: &str) -> Result<(Vec<Alert>, (u64, u64)), S
         form_urlencoded::byte_serialize(format!("cluster={cluster:?}").as_bytes()).collect();
     let base = manager.trim_end_matches('/');
     let get = |path: String| async move {
-        let target: HttpTarget = path.parse().map_err(|error| format!("{error}"))?;
+        let target: HttpTarget = path.parse().map_err(|_| "the URL is invalid")?;
         let read =
             tokio::time::timeout(POLL_INTERVAL, http::get_text(&target, MAX_RESPONSE_BYTES)).await;
         read.map_err(|_| "request timed out".to_owned())?.map_err(|error| error.to_string())

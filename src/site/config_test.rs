@@ -59,7 +59,8 @@ impl ConfigTest {
     pub(crate) async fn run(&self) -> Result<()> {
         match &self.process {
             None => {
-                run_repair_command(&self.command, COMMAND_TIMEOUT).await.map_err(anyhow::Error::msg)
+                let result = run_repair_command(&self.command, COMMAND_TIMEOUT).await;
+                result.map_err(|why| anyhow::Error::msg(why.full().to_owned()))
             }
             Some(process) => timeout(COMMAND_TIMEOUT, process.run(&self.command))
                 .await

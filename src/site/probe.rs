@@ -89,7 +89,11 @@ pub(crate) async fn findings(config: &Config, me: NodeId) -> Vec<CheckFinding> {
     let (mut findings, warnings) =
         tokio::join!(join_all(tests), review_checks(config, me, listeners));
     let severity = FindingSeverity::Warning;
-    findings.extend(warnings.into_iter().map(|message| CheckFinding { severity, message }));
+    findings.extend(
+        warnings
+            .iter()
+            .map(|warning| CheckFinding { severity, message: warning.full().to_owned() }),
+    );
     findings
 }
 

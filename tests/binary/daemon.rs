@@ -435,7 +435,8 @@ fn reload_and_check_report_a_problem_that_would_prevent_the_next_start() {
 
     reload(&mut cluster, 0);
     let refused = cluster.wait_journal(0, "the refusal", |it| it["event"] == "reload-refused");
-    assert!(refused["reason"].as_str().unwrap().contains("chmod 600"), "{refused}");
+    assert!(refused["reason"].as_str().unwrap().contains("security.key_file"), "{refused}");
+    assert!(refused["details"].as_str().unwrap().contains("chmod 600"), "{refused}");
 
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o600)).unwrap();
     cluster.plan.check(0, &["--cloud"]).exits(0);

@@ -86,7 +86,7 @@ fn a_node_that_rejoins_with_a_different_configuration_is_quarantined_until_it_is
     // The node reports the difference and the fix.
     let status = cluster.wait_status(1, "tells what differs", |status| {
         let reason = status["standing_reason"].as_str().unwrap_or_default();
-        reason.contains("cat site.conf") && reason.contains("vipward diff lb-a")
+        reason.contains("`cat ...`") && reason.contains("vipward diff lb-a")
     });
     assert_eq!(status["reference"]["consistent"], false, "{status:#}");
     let diff = cluster.ask(1, &["diff", "lb-a"]).exits(0);
@@ -307,7 +307,7 @@ fn restarting_or_upgrading_the_daemon_keeps_drift_and_keeps_a_quarantine() {
         .wait_status(1, "has the new reference", |status| status["reference"]["digest"] == digest);
     cluster.wait_status(0, "warns of the standby's reboot", |status| {
         let message = status["reboot_warnings"][0]["message"].as_str().unwrap_or_default();
-        message.starts_with("lb-b would be quarantined") && message.contains("cat site.conf")
+        message.starts_with("lb-b would be quarantined") && message.contains("`cat ...`")
     });
 
     assert!(!restart(&mut cluster, false));

@@ -36,6 +36,7 @@ mod programs;
 mod reload;
 mod restart_keys;
 mod secondary;
+mod secrets;
 mod service;
 mod simulated_cloud;
 mod sites;

@@ -115,7 +115,9 @@ fn the_preflight_reports_a_program_that_cannot_move_the_vip() {
     let alarm = cluster.wait_journal(0, "the alarm", |entry| {
         entry["event"] == "alarm-raised" && entry["name"] == "preflight"
     });
-    assert!(alarm["message"].as_str().unwrap().contains("no address 4711: make it"), "{alarm}");
+    assert!(alarm["message"].as_str().unwrap().contains("prove` reports a problem"), "{alarm}");
+    let checked = cluster.plan.check(0, &["--cloud"]);
+    assert!(checked.stderr.contains("no address 4711: make it"), "{checked:#?}");
     assert!(cluster.node(0).is_alive());
 }
 
@@ -128,8 +130,10 @@ fn an_unproven_permission_is_reported_and_does_not_block_a_switchover() {
     cluster.wait_leads(0);
 
     cluster.wait_status(1, "the note", |status| {
-        status["preflight"]["unproven"] == json!(["4711: there is no dry run"])
+        status["preflight"]["unproven"].to_string().contains("cannot test a permission")
     });
+    let status = cluster.ask(1, &["status", "--json"]).json();
+    assert_eq!(status["preflight"]["unproven"], json!(["4711: there is no dry run"]));
     let page = cluster.ask(1, &["status"]).stdout;
     assert!(page.contains("unproven") && !page.contains("permitted"), "{page}");
 

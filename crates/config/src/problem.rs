@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use vipward_sys::redaction::Redacted;
+
 /// One error or warning: its location, and a message that includes the remedy.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ConfigProblem {
@@ -35,6 +37,15 @@ impl ConfigProblem {
     pub fn message(&self) -> &str {
         &self.message
     }
+
+    /// The problem, whose public form is only its location, because the message may quote the rejected value.
+    #[must_use]
+    pub fn redacted(&self) -> Redacted {
+        // A key that needs quotes, such as a header with its value, may be a misplaced value too.
+        let key = self.path.split('"').next().unwrap_or_default().trim_end_matches('.');
+        let public = Self { path: key.to_owned(), message: "rejected".to_owned(), ..self.clone() };
+        Redacted::new(public.to_string(), self.to_string())
+    }
 }
 
 /// `vipward.toml:12: groups[0].priority.lb-c: no such node; ...`
@@ -62,6 +73,14 @@ impl ConfigErrors {
     #[must_use]
     pub fn problems(&self) -> &[ConfigProblem] {
         &self.0
+    }
+
+    /// The errors, whose public form has only their locations.
+    #[must_use]
+    pub fn redacted(&self) -> Redacted {
+        let shown = self.0.iter().take(MAX_DISPLAYED_PROBLEMS);
+        let locations: Vec<_> = shown.map(|problem| problem.redacted().to_string()).collect();
+        Redacted::new(locations.join("\n"), self.to_string())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use vipward_sys::redaction::{Audience, program_name};
 
 use crate::printable::printable;
 use crate::{Entry, EntryName, FileFacts, Manifest};
@@ -175,13 +176,24 @@ fn compare_facts(here: &FileFacts, there: &FileFacts, aspects: &mut Vec<Aspect>)
 }
 
 impl EntryName {
-    /// Describes the entry for a message. The result is safe to print, even if the name came from a peer.
+    /// Describes the entry for a public message. The result is safe to print, even if the name came from a peer.
     #[must_use]
     pub fn describe(&self) -> String {
+        self.describe_for(Audience::Public)
+    }
+
+    /// Like [`Self::describe`], but operators also see the arguments of a command.
+    #[must_use]
+    pub fn describe_for(&self, audience: Audience) -> String {
         match self {
             Self::Shared => "vipward's configuration file".to_owned(),
             Self::File(path) => format!("file {}", printable(path)),
-            Self::Command(command) => format!("output of `{}`", printable(command)),
+            Self::Command(command) => match program_name(command) {
+                program if audience == Audience::Public && program != command => {
+                    format!("output of `{} ...`", printable(program))
+                }
+                _ => format!("output of `{}`", printable(command)),
+            },
             Self::Package(package) => format!("package {}", printable(package)),
             Self::Unmounted(path) => format!("missing container mount of {}", printable(path)),
         }
@@ -204,10 +216,16 @@ impl Difference {
         (is_only_target && path.is_dir()).then(|| crate::exclusion(path))
     }
 
-    /// Describes the difference in one sentence without a full stop. `here` and `there` are the nodes' names.
+    /// Describes the difference in one public sentence without a full stop. `here` and `there` are the nodes' names.
     #[must_use]
     pub fn sentence(&self, here: &str, there: &str) -> String {
-        let name = self.name.describe();
+        self.sentence_for(Audience::Public, here, there)
+    }
+
+    /// Like [`Self::sentence`], but operators also see the arguments of a command.
+    #[must_use]
+    pub fn sentence_for(&self, audience: Audience, here: &str, there: &str) -> String {
+        let name = self.name.describe_for(audience);
         match &self.kind {
             DifferenceKind::OnlyHere => format!("{name} is only on {here}"),
             DifferenceKind::OnlyThere => format!("{name} is only on {there}"),
@@ -445,7 +463,7 @@ mod tests {
                 "vipward's configuration file",
                 "file /a",
                 "file /b",
-                "output of `nginx -v`",
+                "output of `nginx ...`",
                 "package nginx",
             ]
         );

@@ -50,11 +50,14 @@ pub fn content(
         EntryName::Shared => Ok(outside.shared.text.clone().into_bytes()),
         EntryName::Command(command) => {
             let output = outside.commands.get(command).ok_or(ContentError::Gone)?;
-            output.clone().map_err(ContentError::None)
+            output.clone().map_err(|why| ContentError::None(why.to_string()))
         }
         EntryName::Package(package) => {
             let version = outside.packages.get(package).ok_or(ContentError::Gone)?;
-            version.clone().map(String::into_bytes).map_err(ContentError::None)
+            version
+                .clone()
+                .map(String::into_bytes)
+                .map_err(|why| ContentError::None(why.to_string()))
         }
         EntryName::Unmounted(_) => Err(ContentError::DigestOnly),
         EntryName::File(path) => {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use vipward_sys::redaction::Redacted;
+
 use crate::read::has_private_key;
 use crate::settings::Settings;
 use crate::{Entry, EntryName, Hash};
@@ -30,7 +32,7 @@ pub struct SharedConfigEntry {
 }
 
 /// The result of a command or package query. The error is one sentence, such as "it did not end within 5 s".
-pub type ExternalResult<T> = Result<T, String>;
+pub type ExternalResult<T> = Result<T, Redacted>;
 
 impl ExternalInputs {
     pub(crate) fn entries(&self, settings: &Settings) -> Vec<(EntryName, Entry)> {
@@ -49,7 +51,7 @@ impl ExternalInputs {
                     digest_only: has_private_key(output),
                     ..Entry::new(settings.rules.hash(output), size(output.len()))
                 },
-                Err(why) => Entry::problem(&settings.node, &name, why.clone()),
+                Err(why) => failure(settings, &name, why),
             };
             entries.push((name, entry));
         }
@@ -58,11 +60,17 @@ impl ExternalInputs {
             let name = EntryName::Package(package.clone());
             let entry = match outcome {
                 Ok(version) => Entry::new(Hash::of(version.as_bytes()), size(version.len())),
-                Err(why) => Entry::problem(&settings.node, &name, why.clone()),
+                Err(why) => failure(settings, &name, why),
             };
             entries.push((name, entry));
         }
 
         entries
     }
+}
+
+/// The entry of a failed command. Both nodes publish its problem, so only its digest covers the command's output.
+fn failure(settings: &Settings, name: &EntryName, why: &Redacted) -> Entry {
+    let entry = Entry::problem(&settings.node, name, why.full().to_owned());
+    Entry { problem: Some(why.to_string()), ..entry }
 }

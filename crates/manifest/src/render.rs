@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use anstyle::{AnsiColor, Style};
 
 use crate::printable::printable;
+use vipward_sys::redaction::Audience;
+
 use crate::{Aspect, ContentDiff, DiffDocument, DifferenceKind, EntryDiff, EntryName, Hunk, Side};
 
 const REMOVED: Style = AnsiColor::Red.on_default();
@@ -93,7 +95,7 @@ impl DiffDocument {
             | EntryName::Command(_)
             | EntryName::Package(_)
             | EntryName::Unmounted(_)) => {
-                format!(" {}", name.describe())
+                format!(" {}", name.describe_for(Audience::Operator))
             }
         };
         let header = |node: &str, absent| {

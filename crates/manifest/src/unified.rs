@@ -13,6 +13,8 @@ use similar::{Algorithm, DiffOp, capture_diff_slices_deadline, group_diff_ops};
 use crate::exclusions::{exclusion, leftover_exclusion, toml_string};
 use crate::lines::{lines, split_break};
 use crate::printable::printable_bytes;
+use vipward_sys::redaction::Audience;
+
 use crate::{Aspect, Difference, DifferenceKind, EntryName, Rules};
 
 /// Unchanged lines shown around a change.
@@ -173,7 +175,7 @@ impl DiffDocument {
             Ok(contents) => diff(nodes, &contents, room),
             Err(why) => ContentDiff::Unavailable { why: printable_bytes(why.as_bytes()) },
         };
-        let sentence = difference.sentence(nodes.here, nodes.there);
+        let sentence = difference.sentence_for(Audience::Operator, nodes.here, nodes.there);
         self.equal = false;
         let advice = difference.advice();
         self.entries.push(EntryDiff { difference, sentence, advice, content });

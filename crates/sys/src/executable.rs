@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
 
+use crate::redaction::program_name;
+
 /// The search path to use if the daemon's environment has no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// How much of a script the kernel reads to find its interpreter.
@@ -22,8 +24,17 @@ pub(crate) fn search_path() -> OsString {
 ///
 /// # Errors
 ///
-/// A message that names the file and the problem.
+/// A public message that names the file and the problem.
 pub fn check(program: &str) -> Result<(), String> {
+    check_program(program).map_err(|problem| match program_name(program) {
+        name if name == program => problem,
+        name => format!(
+            "the program that begins with {name:?} cannot be run; its name must not include arguments or variables"
+        ),
+    })
+}
+
+fn check_program(program: &str) -> Result<(), String> {
     let path = if program.contains('/') {
         PathBuf::from(program)
     } else {
@@ -78,5 +89,6 @@ mod tests {
         for program in ["vipward-no-such-program", "/vipward/no-such-program", "/"] {
             assert!(check(program).is_err(), "{program}");
         }
+        assert!(!check("/usr/bin/curl -u a:s3cr3t").unwrap_err().contains("s3cr3t"));
     }
 }

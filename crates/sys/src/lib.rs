@@ -12,6 +12,7 @@ pub mod netlink;
 pub mod process;
 pub mod procfs;
 pub mod quoting;
+pub mod redaction;
 pub mod repeats;
 pub mod sock_diag;
 pub mod socket;

@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::keyed_lock::KeyedLock;
+use crate::redaction::Private;
 
 /// The longest interval between polls for the exit of a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -373,8 +374,8 @@ impl OutputTail {
     }
 
     /// The retained bytes as trimmed text, with invalid UTF-8 replaced.
-    pub fn text(self) -> String {
-        String::from_utf8_lossy(&self.bytes()).trim().to_owned()
+    pub fn text(self) -> Private {
+        Private::new(String::from_utf8_lossy(&self.bytes()).trim())
     }
 }
 
@@ -404,6 +405,6 @@ mod tests {
 
         let mut tail = OutputTail { last: VecDeque::new(), tail_bytes: 64, total_bytes: 0 };
         tail.drain_pipe(&pipe);
-        assert_eq!(tail.text(), "done");
+        assert_eq!(tail.text().reveal(), "done");
     }
 }

@@ -70,10 +70,14 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
                 }
             }
             CheckOutcome::Failed(why) if check.effect == CheckEffect::Fatal => {
-                findings.problem(&format!("check {name}: fails: {why}; {FATAL_ADVICE}"))
+                findings.problem(&format!("check {name}: fails: {}; {FATAL_ADVICE}", why.full()))
             }
-            CheckOutcome::Failed(why) => err(format_args!("warning: check {name}: fails: {why}")),
-            CheckOutcome::NotRunnable(why) => findings.problem(&format!("check {name}: {why}")),
+            CheckOutcome::Failed(why) => {
+                err(format_args!("warning: check {name}: fails: {}", why.full()))
+            }
+            CheckOutcome::NotRunnable(why) => {
+                findings.problem(&format!("check {name}: {}", why.full()))
+            }
         }
     }
 }

@@ -132,9 +132,10 @@ fn failing_checks(config: &Config, me: NodeId) -> Vec<String> {
     let outcomes = block_on(run_once(&config, me, None)).unwrap_or_default();
     let failures = outcomes.into_iter().filter_map(|(name, outcome)| match outcome {
         CheckOutcome::Passed | CheckOutcome::Limited => None,
-        CheckOutcome::Failed(why) | CheckOutcome::NotRunnable(why) => {
-            Some(printable(&format!("the imported check {name} fails on this node: {why}")))
-        }
+        CheckOutcome::Failed(why) | CheckOutcome::NotRunnable(why) => Some(printable(&format!(
+            "the imported check {name} fails on this node: {}",
+            why.full()
+        ))),
     });
     failures.collect()
 }

@@ -15,6 +15,7 @@ use vipward_core::{AlarmName, Drill, DrillKind, GroupId, Hook, HookPoint, Input,
 use vipward_host::lvs::{HookCall, ServiceName};
 use vipward_host::webhooks::{self, DeliveryOutcome, Notification};
 use vipward_sys::executable;
+use vipward_sys::redaction::command_name;
 
 use super::super::check_watch::Alarm;
 
@@ -140,7 +141,7 @@ impl Failures {
 }
 
 fn hook_problem(point: &str, command: &[String], reason: &str) -> String {
-    format!("the {point} hook {} failed ({reason})", command.first().map_or("", String::as_str))
+    format!("the {point} hook {} failed ({reason})", command_name(command))
 }
 
 /// The distinct hook points and programs of the LVS services, unless `node` is not a director.

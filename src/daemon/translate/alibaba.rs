@@ -3,6 +3,7 @@
 use vipward_alibaba as alibaba;
 use vipward_config::{self as config, Address, Config};
 use vipward_core::{AddressId, NodeId};
+use vipward_sys::redaction::public_url;
 
 /// Returns the settings, or `None` if no address needs Alibaba Cloud's API. Removed addresses count, so that removing
 /// one does not abandon the client.
@@ -30,7 +31,7 @@ pub(super) fn settings(config: &Config, me: NodeId) -> Option<alibaba::Settings>
 
     Some(alibaba::Settings {
         region: config.cloud.region.clone(),
-        endpoint_url: config.cloud.endpoint_url().map(Into::into),
+        endpoint_url: config.cloud.endpoint_url().map(public_url),
         metadata_url: alibaba::metadata_url(),
         credentials: alibaba::Credentials::from_env(),
         call_timeout: config.cloud.call_timeout,

@@ -7,6 +7,7 @@ use vipward_aws::ec2;
 use vipward_cloud::command;
 use vipward_config::{self as config, Address, Config, Destination};
 use vipward_core::{AddressId, NodeId};
+use vipward_sys::redaction::public_url;
 
 use super::listed;
 use crate::daemon::providers;
@@ -164,7 +165,7 @@ fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
     Some(ec2::Settings {
         provider,
         region: config.cloud.region.clone(),
-        endpoint_url: config.cloud.endpoint_url().map(Into::into),
+        endpoint_url: config.cloud.endpoint_url().map(public_url),
         call_timeout: config.cloud.call_timeout,
         keep_warm_interval: ec2::KEEP_WARM_INTERVAL,
         cluster: cluster(config, me),
@@ -183,7 +184,8 @@ pub(crate) fn arbiter(config: &Config, node: &str) -> Option<arbiter::Settings> 
                 arbiter::StoreLocation::DynamoDb { table: table.clone() }
             }
         },
-        endpoint_url: arbiter.endpoint_url.clone(),
+        // The SDK uses neither the credentials nor the query, but its errors quote them.
+        endpoint_url: arbiter.endpoint_url.as_deref().map(public_url),
         // On Alibaba Cloud, the store is elsewhere, so `cloud.region` is not its region.
         region: config.cloud.region.clone().filter(|_| !config.cloud.is_alibaba()),
         environment_key_only: config.cloud.is_alibaba(),

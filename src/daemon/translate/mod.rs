@@ -15,6 +15,7 @@ use vipward_admin::telemetry;
 use vipward_config::{self as config, Address, Config};
 use vipward_core::{AddressId, BootId, NodeId};
 use vipward_host::state;
+use vipward_sys::redaction::command_name;
 use vipward_transport as transport;
 
 /// The version of the protocol between nodes. Nodes that are one minor version apart are compatible.
@@ -73,12 +74,10 @@ fn address_names(address: &Address, removed: bool) -> AddressNames {
 fn check_target(kind: &vipward_config::CheckKind) -> String {
     use vipward_config::CheckKind;
     match kind {
-        CheckKind::Http { url, .. } => {
-            url.to_string().split('?').next().unwrap_or_default().to_owned()
-        }
+        CheckKind::Http { url, .. } => url.to_string(),
         CheckKind::Tcp { addr } => format!("tcp {addr}"),
         CheckKind::Command { argv, .. } => {
-            format!("command {}", argv.first().map_or("", String::as_str))
+            format!("command {}", command_name(argv))
         }
         CheckKind::Process { name } => format!("process {name}"),
         CheckKind::Interface { name } => format!("interface {name}"),

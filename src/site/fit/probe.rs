@@ -42,7 +42,12 @@ impl Probe {
         let insecure = target.is_https() && target.server_name().parse::<IpAddr>().is_ok();
         let status = Vec::from_iter((target.path() == "/").then_some(ROOT_STATUSES));
         Self {
-            request: Request { url: target.to_string(), insecure, status, ..Request::default() },
+            request: Request {
+                url: target.url().full().to_owned(),
+                insecure,
+                status,
+                ..Request::default()
+            },
             timeout: VipProbe::DEFAULT_TIMEOUT,
             outcome: Outcome::Assumed,
             port: target.port(),

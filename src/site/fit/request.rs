@@ -52,7 +52,7 @@ impl Request {
         let ranges = status.chunk_by(|previous, next| previous + 1 == *next);
 
         Self {
-            url: target.to_string(),
+            url: target.url().full().to_owned(),
             host: host.as_ref().map(ToString::to_string),
             insecure: *trust == Trust::Any,
             proxy_protocol: proxy_protocol.is_some(),
@@ -70,7 +70,11 @@ impl Request {
     pub(super) fn sent_to(&self, address: SocketAddr) -> Option<Self> {
         let target = self.url.parse::<HttpTarget>().ok()?;
         let host = self.host.clone().unwrap_or_else(|| target.host_header().to_string());
-        Some(Self { url: target.sent_to(address)?.to_string(), host: Some(host), ..self.clone() })
+        Some(Self {
+            url: target.sent_to(address)?.url().full().to_owned(),
+            host: Some(host),
+            ..self.clone()
+        })
     }
 
     /// The forms in which `listener` may accept this request: first unchanged, and then with each server name.

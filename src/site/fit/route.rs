@@ -12,6 +12,7 @@ use vipward_core::{CheckEffect, NodeId};
 use vipward_discovery::{Listener, Route, Site};
 use vipward_manifest::printable;
 use vipward_sys::http::{HttpClient, HttpOptions, HttpTarget, ProxyProtocol, Trust};
+use vipward_sys::redaction::Redacted;
 
 use super::request::Request;
 use crate::site::destinations;
@@ -32,7 +33,7 @@ pub(crate) async fn review_checks(
     config: &Config,
     me: NodeId,
     listeners: &[Listener],
-) -> Vec<String> {
+) -> Vec<Redacted> {
     let is_limited = listeners.iter().any(|listener| listener.frontend.counts_requests);
 
     let mut reviews = Vec::new();
@@ -46,9 +47,9 @@ pub(crate) async fn review_checks(
     }
 
     // A redirect is a local page too, and its correction covers the probe.
-    let warnings: Vec<String> = join_all(reviews).await.into_iter().flatten().collect();
+    let warnings: Vec<Redacted> = join_all(reviews).await.into_iter().flatten().collect();
     if warnings.is_empty() {
-        Vec::from_iter(local_page_warning(config, me, listeners))
+        Vec::from_iter(local_page_warning(config, me, listeners).map(Redacted::from))
     } else {
         warnings
     }
@@ -177,10 +178,10 @@ impl LocalRequest<'_> {
             if is_relative { origin + location } else { location.to_owned() }.parse().ok()?;
 
         let keeps_path = !is_relative && location.path() == self.target.path();
-        let url = location.to_string();
+        let url = location.url();
         let mut targets = self.listener.frontend.redirect_targets.iter();
-        let has_rule =
-            targets.any(|target| url.starts_with(target) || location.path().starts_with(target));
+        let has_rule = targets
+            .any(|target| url.full().starts_with(target) || location.path().starts_with(target));
         (keeps_path || has_rule || self.route() == Some(Route::Local)).then_some(location)
     }
 
@@ -221,18 +222,21 @@ fn warning(
     request: &HttpTarget,
     found: Interception,
     is_limited: bool,
-) -> String {
+) -> Redacted {
     let problem = match found {
         Interception::Cache => {
             "requests a cached page, so it can miss a failure, or move the VIP to an empty cache"
         }
         Interception::Redirect(_) => "gets only a redirect, so it does not test the backends",
     };
+    let advice = "set its `url`, and the probe's, to an uncached page that needs a backend";
     let correction = match found {
-        Interception::Redirect(Some(target)) => replacement(config, check, request, &target),
-        Interception::Redirect(None) | Interception::Cache => {
-            "set its `url`, and the probe's, to an uncached page that needs a backend".to_owned()
+        // A redirect usually repeats the request's query.
+        Interception::Redirect(Some(target)) if target.url().details().is_some() => {
+            Redacted::new(advice, replacement(config, check, request, &target))
         }
+        Interception::Redirect(Some(target)) => replacement(config, check, request, &target).into(),
+        Interception::Redirect(None) | Interception::Cache => advice.into(),
     };
 
     let exemption = if is_limited {
@@ -240,10 +244,10 @@ fn warning(
     } else {
         ""
     };
-    printable(&format!(
+    correction.map(|correction| printable(&format!(
         "check {} {problem}; on every node, {exemption}{correction}, and run `sudo vipward reload`",
         check.name
-    ))
+    )))
 }
 
 /// The new request of the check, and of each of its groups' probes that has the same `old` request.

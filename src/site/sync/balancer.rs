@@ -143,7 +143,8 @@ impl Balancer {
     async fn request_reload(&self) -> Result<()> {
         match &self.reload {
             Reload::Command(command) => {
-                run_repair_command(command, COMMAND_TIMEOUT).await.map_err(anyhow::Error::msg)
+                let result = run_repair_command(command, COMMAND_TIMEOUT).await;
+                result.map_err(|why| anyhow::Error::msg(why.full().to_owned()))
             }
             Reload::Signal { locator } => {
                 let discovery = Discovery::run();

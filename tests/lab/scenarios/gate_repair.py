@@ -145,7 +145,9 @@ def fails_its_test(lab):
     back = now()
     # when it starts, then the repair fails by what Nginx says of it,
     absent.start()
-    told = alarm(absent, "pull-failed", "secret.conf", "the previous files were restored")
+    told = alarm(absent, "pull-failed", "rejected by", "the previous files were restored")
+    log = absent.directory / "log"
+    wait_until("its log has the output of the test", lambda: b"secret.conf" in log.read_bytes())
     first = now()
     # nothing is changed or loaded, and it is tried again only now and then;
     hold_for(2.5, "the files stay as they are between two tries", lambda: absent.status()["standing"] == "quarantined")

@@ -1,23 +1,24 @@
-//! Removes hook arguments and hook output from the journal lines served on the read-only port. Both may contain
-//! secrets, so only operators see them.
+//! Removes the fields that may contain secrets from the journal lines served on the read-only port: any record's `details`,
+//! and a hook's arguments and output.
 
 use std::borrow::Cow;
 
 use serde_json::{Map, Value};
+use vipward_sys::redaction::command_name;
 
 /// Returns the public form of a journal line.
 pub(super) fn redact(line: &str) -> Cow<'_, str> {
-    // This cannot match inside a JSON string, where the quotes would be escaped.
-    if !line.contains(r#""event":"hook-finished""#) {
+    // Neither can match inside a JSON string, where the quotes would be escaped.
+    if !line.contains(r#""event":"hook-finished""#) && !line.contains(r#""details":"#) {
         return line.into();
     }
     let Ok(mut record) = serde_json::from_str::<Map<String, Value>>(line) else {
         return "{}".into();
     };
+    record.remove("details");
     record.remove("output");
     if let Some(Value::String(command)) = record.get_mut("command") {
-        let program = shlex::split(command).and_then(|words| words.into_iter().next());
-        *command = program.unwrap_or_default();
+        *command = command_name(&shlex::split(command).unwrap_or_default()).to_owned();
     }
     Value::Object(record).to_string().into()
 }
@@ -40,6 +41,14 @@ mod tests {
             json!({"seq": 7, "event": "hook-finished", "hook": "on_master", "outcome": "failed",
                 "command": "/usr/local/bin/tell"})
         );
+    }
+
+    #[test]
+    fn the_details_of_any_record_are_left_out() {
+        let line =
+            json!({"event": "check-changed", "reason": "exit status: 1", "details": "s3cr3t"});
+        let public: Value = serde_json::from_str(&redact(&line.to_string())).unwrap();
+        assert_eq!(public, json!({"event": "check-changed", "reason": "exit status: 1"}));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use vipward_core::{
     AlarmName, ArbiterVote, Cause, DenialReason, Drill, Event, EventKind, Exception, Failover,
     GroupId, Membership, NodeId, PullOutcome, RoleName, Term, Voters,
 };
+use vipward_sys::redaction::Redacted;
 
 use crate::names::Names;
 
@@ -76,6 +77,13 @@ impl Record {
             self.fields.insert(key.to_owned(), value);
         }
         self
+    }
+
+    /// Adds the public `reason`, and its form for operators as `details`, which the read-only port omits.
+    #[must_use]
+    pub fn with_reason(self, reason: Option<&Redacted>) -> Self {
+        self.with("reason", reason.map(Redacted::public))
+            .with("details", reason.and_then(Redacted::details))
     }
 
     /// Adds a field, unless the record already has it.

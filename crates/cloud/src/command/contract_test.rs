@@ -340,7 +340,7 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
         let lines = self.run(Subcommand::Claim(&self.condition()), within, &[]).await?;
         match output::mark(&lines, self.address.marked) {
             Ok(_) => Ok(()),
-            Err(_) if lines.is_empty() => Err(output::error("printed no mark")),
+            Err(_) if lines.is_empty() => Err(output::error("printed no mark").outcome),
             Err(_) => {
                 self.odd.extend(lines);
                 Ok(())
@@ -352,7 +352,9 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
         let began = Instant::now();
         loop {
             let lines = self.run(Subcommand::Observe, self.settings.call_timeout, &[]).await;
-            let held = lines.and_then(|lines| output::held(&lines, self.address.marked));
+            let held = lines.and_then(|lines| {
+                output::held(&lines, self.address.marked).map_err(|failure| failure.reveal())
+            });
             if held != Err(CallOutcome::Busy) || began.elapsed() >= self.settings.move_timeout {
                 return held;
             }
@@ -405,7 +407,7 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
             self.left.push(format!("{name} after {}", verb.name()));
             let _ = kill_process(pid, Signal::KILL); // The process may have just exited.
         }
-        result
+        result.map_err(|failure| failure.reveal())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 
 use tokio::sync::{Mutex, MutexGuard, watch};
+use vipward_sys::repeats::FailureLog;
 
 /// Serializes the program runs for one address.
 #[derive(Debug, Default)]
@@ -12,6 +13,8 @@ pub(super) struct AddressLock {
     changes: watch::Sender<usize>,
     /// Whether the last conclusive preflight of the address passed.
     pub(super) proven: AtomicBool,
+    /// Limits the log lines with the output of failed runs.
+    pub(super) failures: FailureLog,
 }
 
 /// Holds the lock while a change runs.

@@ -7,6 +7,9 @@
 //!
 //! The contract is in `docs/command.md`. Any failure that is not clearly a refusal has an unknown outcome.
 //!
+//! A program's output may contain its token. Except for the IDs of the contract, that output goes only to the log and to
+//! operators' commands.
+//!
 //! If the cloud rate-limits a preflight, a node that passed the previous one still passes. Likewise, one busy response
 //! (status 13) from `prove` does not fail the preflight, but two in a row do.
 
@@ -20,13 +23,13 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use contract_test::{ContractCheck, TryMoveError, try_move};
 use futures_util::future::join_all;
 use lock::AddressLock;
-use output::Assignment;
+use output::{Assignment, Failure};
 use run::{Invocation, ProgramResult, Subcommand};
 pub use settings::{Address, Group, NodeIds, Settings};
 use tokio::sync::watch;
@@ -34,6 +37,7 @@ use vipward_core::{
     AddressId, AddressKind, Association, AssociationId, CallOutcome, Condition, GroupId, Holder,
     Observation,
 };
+use vipward_sys::redaction::{Redacted, command_name};
 
 use super::provider::{AddressProvider, ProviderResponse};
 use crate::PreflightNotes;
@@ -46,13 +50,21 @@ const MAX_CONCURRENT_CHECKS: usize = 8;
 
 type AddressLocks = BTreeMap<(GroupId, AddressId), Arc<AddressLock>>;
 
+/// The findings of the last preflight of one address.
+#[derive(Default)]
+struct Findings {
+    problem: Option<Redacted>,
+    /// The `unproven` lines of the last successful `prove`.
+    unproven: Option<Redacted>,
+}
+
 /// An [`AddressProvider`] that runs the operator's external programs. Cheap to clone.
 #[derive(Clone)]
 pub struct CommandProvider {
     settings: Arc<watch::Sender<Arc<Settings>>>,
     locks: Arc<Mutex<AddressLocks>>,
-    /// The `unproven` lines of the last successful `prove` of each address.
-    unproven: Arc<Mutex<BTreeMap<String, Vec<String>>>>,
+    /// The findings by the ID of their address.
+    findings: Arc<Mutex<BTreeMap<String, Findings>>>,
 }
 
 impl CommandProvider {
@@ -62,7 +74,7 @@ impl CommandProvider {
         Self {
             settings: Arc::new(watch::Sender::new(Arc::new(settings))),
             locks: Arc::default(),
-            unproven: Arc::default(),
+            findings: Arc::default(),
         }
     }
 
@@ -85,28 +97,77 @@ impl CommandProvider {
     #[must_use]
     pub fn preflight_notes(&self) -> PreflightNotes {
         let settings = self.settings();
-        let mut unproven = self.unproven.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut findings = self.findings();
         // Pruned here, because a preflight can finish after the reload that removed its address.
-        unproven.retain(|id, _| settings.eligible_addresses().any(|(_, _, of)| of.id == *id));
+        findings.retain(|id, _| settings.eligible_addresses().any(|(_, _, of)| of.id == *id));
 
-        let unproven = unproven.values().flatten().cloned().collect();
-        PreflightNotes { unproven, ..PreflightNotes::default() }
+        let unproven = findings.values().flat_map(|found| &found.unproven);
+        PreflightNotes {
+            unproven: unproven.map(ToString::to_string).collect(),
+            ..PreflightNotes::default()
+        }
     }
 
-    /// Stores the `unproven` lines that `prove` printed for an address, and returns the other lines.
-    fn take_unproven(&self, id: &str, lines: Vec<String>) -> Vec<String> {
+    /// The operators' form of a problem or an unproven permission of the last preflight, with the program's output.
+    #[must_use]
+    pub fn preflight_details(&self, public: &str) -> Option<String> {
+        let findings = self.findings();
+        let mut all =
+            findings.values().flat_map(|found| found.problem.iter().chain(&found.unproven));
+        all.find(|message| message.public() == public).map(|message| message.full().to_owned())
+    }
+
+    fn findings(&self) -> MutexGuard<'_, BTreeMap<String, Findings>> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores the `unproven` lines that `prove` printed for an address, and returns the problem that the others report.
+    fn read_proof(&self, of: &Address, lines: &[String]) -> Option<Redacted> {
         let (mut unproven, mut problems) = (Vec::new(), Vec::new());
         for line in lines {
             match line.strip_prefix("unproven ") {
-                Some(reason) => unproven.push(format!("{id}: {}", reason.trim())),
-                None => problems.push(line),
+                Some(reason) => unproven.push(reason.trim()),
+                None => problems.push(line.as_str()),
             }
         }
-        self.unproven
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(id.to_owned(), unproven);
-        problems
+
+        let (id, program) = (&of.id, command_name(&of.program));
+        let message = |summary: &str, lines: Vec<&str>| {
+            let public =
+                format!("{id}: `{program} prove` {summary}; see `sudo vipward check --cloud`");
+            (!lines.is_empty())
+                .then(|| Redacted::new(public, format!("{id}: {}", lines.join("; "))))
+        };
+        self.findings().entry(id.clone()).or_default().unproven =
+            message("cannot test a permission", unproven);
+        message("reports a problem", problems)
+    }
+
+    /// Logs the output of a failed run, and returns the response for the core, which lacks that output.
+    fn respond<T>(
+        &self,
+        (group, address): (GroupId, AddressId),
+        operation: &str,
+        (result, request_id): (Result<T, Failure>, Option<Arc<str>>),
+    ) -> ProviderResponse<T> {
+        let result = result.map_err(|failure| {
+            let details = failure.reveal();
+            if details != failure.outcome {
+                self.log(
+                    (group, address),
+                    &format!("`{operation}` {}", run::describe_outcome(&details)),
+                );
+            }
+            failure.outcome
+        });
+        ProviderResponse { result, request_id }
+    }
+
+    fn log(&self, (group, address): (GroupId, AddressId), details: &str) {
+        if let Some(count) = self.address_lock(group, address).failures.failed(details) {
+            let address = self.address_name(group, address);
+            tracing::warn!(address, count, "the provider program failed: {details}");
+        }
     }
 
     fn address_lock(&self, group: GroupId, address: AddressId) -> Arc<AddressLock> {
@@ -120,7 +181,7 @@ impl CommandProvider {
         let settings = self.settings();
         let mut lines = Vec::new();
         for (group, address, of) in settings.eligible_addresses() {
-            let Ok(held) = self.look(&settings, group, address).await.result else { continue };
+            let Ok(held) = self.look(&settings, group, address).await.0 else { continue };
             let holder = match held.map(|held| settings.holder(&held.by)) {
                 None => "no machine".to_owned(),
                 Some(Holder::Outside(id)) => format!("{id}, which is not the cloud_id of any node"),
@@ -139,17 +200,14 @@ impl CommandProvider {
         settings: &Settings,
         group: GroupId,
         address: AddressId,
-    ) -> ProviderResponse<Option<Assignment>> {
+    ) -> (Result<Option<Assignment>, Failure>, Option<Arc<str>>) {
         let Some(call) = Invocation::of(settings, group, address, Subcommand::Observe) else {
-            return output::error(NO_PROGRAM).into();
+            return (Err(output::error(NO_PROGRAM)), None);
         };
         let address_lock = self.address_lock(group, address);
         let (result, request_id) = address_lock.read(|| call.run()).await;
         let marked = settings.address(group, address).is_some_and(|address| address.marked);
-        ProviderResponse {
-            result: result.and_then(|lines| output::held(&lines, marked)),
-            request_id,
-        }
+        (result.and_then(|lines| output::held(&lines, marked)), request_id)
     }
 
     /// Runs a mutating subcommand under the address's lock, if the fence permits it.
@@ -168,22 +226,20 @@ impl CommandProvider {
         let address_lock = self.address_lock(group, address);
         let _guard = address_lock.change().await;
         if !fence.try_begin() || !fence.try_send() {
-            return (Err(CallOutcome::NotStarted), None);
+            return (Err(CallOutcome::NotStarted.into()), None);
         }
         call.under(fence.term()).run().await
     }
 
-    /// Returns the reasons why this node cannot hold an address: the problems that the program prints, or its failure.
+    /// Returns the reason why this node cannot hold an address: the problems that the program prints, or its failure.
     async fn prove(
         &self,
         settings: &Settings,
         group: GroupId,
         address: AddressId,
         of: &Address,
-    ) -> Vec<String> {
-        let Some(call) = Invocation::of(settings, group, address, Subcommand::Prove) else {
-            return Vec::new();
-        };
+    ) -> Option<Redacted> {
+        let call = Invocation::of(settings, group, address, Subcommand::Prove)?;
 
         let address_lock = self.address_lock(group, address);
         let (result, _) = address_lock.read(|| call.run()).await;
@@ -192,27 +248,33 @@ impl CommandProvider {
         let was_proven = address_lock.proven.swap(false, Ordering::Relaxed);
         let pass = || {
             address_lock.proven.store(true, Ordering::Relaxed);
-            Vec::new()
+            None
         };
-        if was_proven && matches!(result, Err(CallOutcome::Throttled { .. })) {
+        if was_proven
+            && matches!(result, Err(Failure { outcome: CallOutcome::Throttled { .. }, .. }))
+        {
             return pass();
         }
 
-        let program = of.program.first().map_or("", String::as_str);
-        let failed = |verb: &str, outcome: &CallOutcome| {
-            let how = run::describe_outcome(outcome);
-            vec![format!("{}: `{program} {verb}` {how}", of.id)]
+        let program = command_name(&of.program);
+        let failed = |verb: &str, failure: &Failure| {
+            let how = Redacted::new(
+                run::describe_outcome(&failure.outcome),
+                run::describe_outcome(&failure.reveal()),
+            );
+            Some(how.map(|how| format!("{}: `{program} {verb}` {how}", of.id)))
         };
-        match result.map(|lines| self.take_unproven(&of.id, lines)) {
+        match result.map(|lines| self.read_proof(of, &lines)) {
             // Tolerated only once in a row, because exit status 13 is also `EACCES`.
-            Err(CallOutcome::Busy) if was_proven => Vec::new(),
-            Err(outcome) => failed("prove", &outcome),
-            Ok(lines) if !lines.is_empty() => {
-                lines.into_iter().map(|line| format!("{}: {line}", of.id)).collect()
-            }
-            Ok(_) => match self.look(settings, group, address).await.result {
-                Ok(_) | Err(CallOutcome::Throttled { .. } | CallOutcome::Busy) => pass(),
-                Err(outcome) => failed("observe", &outcome),
+            Err(Failure { outcome: CallOutcome::Busy, .. }) if was_proven => None,
+            Err(failure) => failed("prove", &failure),
+            Ok(Some(problem)) => Some(problem),
+            Ok(None) => match self.look(settings, group, address).await.0 {
+                Ok(_)
+                | Err(Failure {
+                    outcome: CallOutcome::Throttled { .. } | CallOutcome::Busy, ..
+                }) => pass(),
+                Err(failure) => failed("observe", &failure),
             },
         }
     }
@@ -243,6 +305,7 @@ impl AddressProvider for CommandProvider {
 
         let mut all = ProviderResponse { result: Ok(Vec::new()), request_id: None };
         for (address, seen) in addresses.iter().zip(join_all(looks).await) {
+            let seen = self.respond((group, *address), "observe", seen);
             all.request_id = seen.request_id.or(all.request_id);
             all.result = all.result.and_then(|mut seen_so_far: Vec<Observation>| {
                 let association = seen.result?.map(|held| Association {
@@ -270,7 +333,7 @@ impl AddressProvider for CommandProvider {
         let mark = result.and_then(|lines| output::mark(&lines, marked));
         let own = || settings.own_id().to_owned();
         let result = mark.map(|mark| AssociationId(mark.unwrap_or_else(own).into()));
-        ProviderResponse { result, request_id }
+        self.respond((group, address), "claim", (result, request_id))
     }
 
     async fn release(
@@ -283,7 +346,8 @@ impl AddressProvider for CommandProvider {
         let settings = self.settings();
         let verb = Subcommand::Release(&held.0);
         let (result, request_id) = self.change(&settings, group, address, verb, fence).await;
-        ProviderResponse { result: result.and_then(|lines| output::nothing(&lines)), request_id }
+        let result = result.and_then(|lines| output::nothing(&lines));
+        self.respond((group, address), "release", (result, request_id))
     }
 
     async fn preflight(&self) -> Vec<String> {
@@ -293,7 +357,13 @@ impl AddressProvider for CommandProvider {
         for some in mine.chunks(MAX_CONCURRENT_CHECKS) {
             let proofs =
                 some.iter().map(|(group, address, of)| self.prove(&settings, *group, *address, of));
-            problems.extend(join_all(proofs).await.into_iter().flatten());
+            for ((group, address, of), problem) in some.iter().zip(join_all(proofs).await) {
+                if let Some(details) = problem.as_ref().and_then(Redacted::details) {
+                    self.log((*group, *address), details);
+                }
+                problems.extend(problem.as_ref().map(ToString::to_string));
+                self.findings().entry(of.id.clone()).or_default().problem = problem;
+            }
         }
         problems
     }

@@ -4,10 +4,43 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_core::CallOutcome;
+use vipward_sys::redaction::{Private, Redacted};
 
-/// An outcome whose effect is unknown.
-pub(super) fn error(what: impl Into<Arc<str>>) -> CallOutcome {
-    CallOutcome::Error { what: what.into() }
+/// A run that has not succeeded.
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    /// The outcome, which is public.
+    pub(super) outcome: CallOutcome,
+    /// The line of the program's output that explains the outcome, if any.
+    pub(super) output: Private,
+}
+
+impl Failure {
+    /// The outcome with the program's output, for operators.
+    pub(super) fn reveal(&self) -> CallOutcome {
+        let quote = |text: &str| Redacted::quoting(text, &self.output).full().into();
+        match &self.outcome {
+            CallOutcome::Refused { code } => CallOutcome::Refused { code: quote(code) },
+            CallOutcome::Denied { code } => CallOutcome::Denied { code: quote(code) },
+            CallOutcome::Error { what } => CallOutcome::Error { what: quote(what) },
+            outcome @ (CallOutcome::Ok(_)
+            | CallOutcome::NotStarted
+            | CallOutcome::Throttled { .. }
+            | CallOutcome::Busy
+            | CallOutcome::Timeout) => outcome.clone(),
+        }
+    }
+}
+
+impl From<CallOutcome> for Failure {
+    fn from(outcome: CallOutcome) -> Self {
+        Self { outcome, output: Private::default() }
+    }
+}
+
+/// A failure whose effect is unknown.
+pub(super) fn error(what: impl Into<Arc<str>>) -> Failure {
+    CallOutcome::Error { what: what.into() }.into()
 }
 
 /// Limit on the characters of an output line that are quoted in a message.
@@ -56,12 +89,12 @@ pub(super) fn retry_after(lines: &[String]) -> Option<Duration> {
 }
 
 /// Parses the output of `observe`: `free`, `changing`, or `held CLOUD_ID [MARK]`.
-pub(super) fn held(lines: &[String], marked: bool) -> Result<Option<Assignment>, CallOutcome> {
+pub(super) fn held(lines: &[String], marked: bool) -> Result<Option<Assignment>, Failure> {
     let [line] = lines else { return Err(odd("observe", lines)) };
     let words: Vec<&str> = line.split_whitespace().collect();
     match words.as_slice() {
         ["free"] => Ok(None),
-        ["changing"] => Err(CallOutcome::Busy),
+        ["changing"] => Err(CallOutcome::Busy.into()),
         ["held", by, mark] => {
             Ok(Some(Assignment { by: (*by).to_owned(), mark: (*mark).to_owned() }))
         }
@@ -76,7 +109,7 @@ pub(super) fn held(lines: &[String], marked: bool) -> Result<Option<Assignment>,
 }
 
 /// Parses the output of `claim`: nothing, or the new assignment ID.
-pub(super) fn mark(lines: &[String], marked: bool) -> Result<Option<String>, CallOutcome> {
+pub(super) fn mark(lines: &[String], marked: bool) -> Result<Option<String>, Failure> {
     match lines {
         [] if !marked => Ok(None),
         [] => Err(error("`claim` printed no mark, but the configuration has marked = true")),
@@ -86,14 +119,12 @@ pub(super) fn mark(lines: &[String], marked: bool) -> Result<Option<String>, Cal
 }
 
 /// Checks that `release` printed nothing.
-pub(super) fn nothing(lines: &[String]) -> Result<(), CallOutcome> {
+pub(super) fn nothing(lines: &[String]) -> Result<(), Failure> {
     if lines.is_empty() { Ok(()) } else { Err(odd("release", lines)) }
 }
 
-fn odd(verb: &str, lines: &[String]) -> CallOutcome {
-    let what = match lines.first() {
-        None => format!("`{verb}` printed nothing"),
-        Some(line) => format!("`{verb}` printed unexpected output: {:?}", short(line)),
-    };
-    error(what)
+fn odd(verb: &str, lines: &[String]) -> Failure {
+    let Some(line) = lines.first() else { return error(format!("`{verb}` printed nothing")) };
+    let output = Private::new(format!("{:?}", short(line)));
+    Failure { output, ..error(format!("`{verb}` printed unexpected output")) }
 }

@@ -8,8 +8,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use vipward_core::{AddressId, CallOutcome, Condition, GroupId, Term};
 use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
+use vipward_sys::redaction::Private;
 
-use super::output::{error, last_line, lines, retry_after};
+use super::output::{Failure, error, last_line, lines, retry_after};
 use super::settings::{Address, Settings};
 
 /// Limit on a program's output. Printing more to stdout is an error.
@@ -49,7 +50,7 @@ pub(super) struct Invocation<'a> {
 }
 
 /// A program's output lines without the request ID line, and the request ID.
-pub(super) type ProgramResult = (Result<Vec<String>, CallOutcome>, Option<Arc<str>>);
+pub(super) type ProgramResult = (Result<Vec<String>, Failure>, Option<Arc<str>>);
 
 impl<'a> Invocation<'a> {
     /// Prepares a run for a configured address. Returns `None` if no program manages the address.
@@ -134,11 +135,11 @@ impl<'a> Invocation<'a> {
                 .await;
 
         let too_much = stdout.total_bytes > MAX_OUTPUT_BYTES as u64;
-        let (lines, request_id) = lines(&stdout.text());
+        let (lines, request_id) = lines(stdout.text().reveal());
         let ended = match end {
             ProcessOutcome::Exited(_) if too_much => Err(error("exceeded the output limit")),
             ProcessOutcome::Exited(status) => of_status(status, &lines, &errors.text()),
-            ProcessOutcome::Terminated(_) => Err(CallOutcome::Timeout),
+            ProcessOutcome::Terminated(_) => Err(CallOutcome::Timeout.into()),
             ProcessOutcome::OutputLimitExceeded => Err(error("exceeded the output limit")),
             ProcessOutcome::NotStarted(cause) => Err(error(format!("cannot be run: {cause}"))),
         };
@@ -147,19 +148,16 @@ impl<'a> Invocation<'a> {
 }
 
 /// Classifies the exit status of a program that vipward did not terminate.
-fn of_status(status: ExitStatus, lines: &[String], errors: &str) -> Result<(), CallOutcome> {
-    let detail = || {
-        let last = last_line(errors).map_or_else(String::new, |last| format!(": {last}"));
-        format!("{status}{last}")
+fn of_status(status: ExitStatus, lines: &[String], errors: &Private) -> Result<(), Failure> {
+    let outcome = match status.code() {
+        Some(0) => return Ok(()),
+        Some(10) => CallOutcome::Refused { code: status.to_string().into() },
+        Some(11) => CallOutcome::Denied { code: status.to_string().into() },
+        Some(12) => CallOutcome::Throttled { retry_after: retry_after(lines) },
+        Some(13) => CallOutcome::Busy,
+        Some(_) | None => CallOutcome::Error { what: format!("ended with {status}").into() },
     };
-    match status.code() {
-        Some(0) => Ok(()),
-        Some(10) => Err(CallOutcome::Refused { code: detail().into() }),
-        Some(11) => Err(CallOutcome::Denied { code: detail().into() }),
-        Some(12) => Err(CallOutcome::Throttled { retry_after: retry_after(lines) }),
-        Some(13) => Err(CallOutcome::Busy),
-        Some(_) | None => Err(error(format!("ended with {}", detail()))),
-    }
+    Err(Failure { outcome, output: errors.map(|text| last_line(text).unwrap_or_default()) })
 }
 
 /// Describes an outcome as the predicate of a sentence whose subject is the program.

@@ -75,8 +75,8 @@ async fn a_program_receives_only_the_documented_arguments_and_variables() {
 async fn only_four_exit_statuses_mean_that_nothing_changed() {
     for (script, name, told) in [
         ("exit 10", "refused", "exit status: 10"),
-        ("echo no such address >&2; exit 10", "refused", "exit status: 10: no such address"),
-        ("echo bad token >&2; exit 11", "denied", "bad token"),
+        ("echo no such address >&2; exit 10", "refused", "\"exit status: 10\""),
+        ("echo bad token >&2; exit 11", "denied", "\"exit status: 11\""),
         ("exit 12", "throttled", ""),
         ("echo retry-after 2.5; exit 12", "throttled", "Some(2.5s)"),
         ("echo retry-after -1; exit 12", "throttled", "None"),
@@ -85,7 +85,7 @@ async fn only_four_exit_statuses_mean_that_nothing_changed() {
         ("exit 1", "error", "exit status: 1"),
         ("no-such-program-of-vipward", "error", "exit status: 127"),
         ("kill -9 $$", "error", "signal: 9"),
-        ("echo this is; echo nonsense", "error", "unexpected output: \"this is\""),
+        ("echo this is; echo nonsense", "error", "unexpected output\""),
         ("yes", "error", "exceeded the output limit"),
     ] {
         let ended = claim(&programs(script), Condition::Always).await.result.unwrap_err();
@@ -223,7 +223,17 @@ async fn changes_of_one_address_run_one_after_another() {
 async fn the_preflight_reports_the_programs_problems() {
     let found = |script: &str| {
         let programs = programs(script);
-        async move { programs.preflight().await }
+        async move {
+            let public = programs.preflight().await;
+            assert!(
+                !public.concat().contains("a token") && !public.concat().contains("bad"),
+                "{public:?}"
+            );
+            public
+                .iter()
+                .map(|problem| programs.preflight_details(problem).unwrap())
+                .collect::<Vec<_>>()
+        }
     };
 
     assert_eq!(found("[ $1 = prove ] || echo free").await, [""; 0]);
@@ -364,7 +374,9 @@ async fn a_reload_drops_the_unproven_permissions_of_addresses_that_this_node_can
         programs.preflight().await;
         let mut reloaded = settings(script, LONG_TIMEOUT);
         programs.reload(reloaded.clone());
-        assert_eq!(programs.preflight_notes().unproven, ["4711: no dry run"]);
+        let [unproven] = &programs.preflight_notes().unproven[..] else { panic!("not one note") };
+        assert!(!unproven.contains("no dry run"), "{unproven}");
+        assert_eq!(programs.preflight_details(unproven).unwrap(), "4711: no dry run");
 
         change(&mut reloaded.groups[0]);
         programs.reload(reloaded);

@@ -70,7 +70,7 @@ servers = [
         (80, 1, LvsOnDown::Quiesce)
     );
     let LvsProbe::Http(target) = &first.checks[0].probe else { panic!("{first:?}") };
-    assert_eq!(target.to_string(), "https://10.0.2.11:8443/healthz");
+    assert_eq!(target.url().full(), "https://10.0.2.11:8443/healthz");
 
     assert_eq!((second.weight, second.when_unused), (0, LvsOnDown::Remove));
     assert_eq!(second.checks[0].probe, LvsProbe::Tcp(second.address));

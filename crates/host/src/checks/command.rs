@@ -1,4 +1,4 @@
-//! The command check: passes if the program exits with status 0. A failure includes its last line of stderr.
+//! The command check: passes if the program exits with status 0. Operators see its last line of stderr.
 //!
 //! When the command exits, any remaining child processes are killed.
 
@@ -10,6 +10,7 @@ use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 use vipward_sys::netlink::is_errno;
 use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
+use vipward_sys::redaction::{Private, Redacted, program_name};
 
 use super::CheckError;
 
@@ -35,9 +36,19 @@ const SANDBOXED_DIRECTORIES: [(&str, &str); 5] = [
     ("/var/tmp/", "PrivateTmp"),
 ];
 
+/// Describes a program that cannot be started.
+pub(super) fn describe_start_failure(program: &Private, error: &io::Error) -> Redacted {
+    let (program, name) = (program.reveal(), program_name(program.reveal()));
+    let full = format!("{program} cannot be run: {error}{}", hint(program, error));
+    match name == program {
+        true => full.into(),
+        false => Redacted::new(format!("{name} ... cannot be run: {error}"), full),
+    }
+}
+
 /// Advice to append to the error of a program that cannot be started.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the kinds of I/O errors are an open list")]
-pub(super) fn hint(program: &str, error: &io::Error) -> String {
+fn hint(program: &str, error: &io::Error) -> String {
     let hidden = SANDBOXED_DIRECTORIES.iter().find(|(directory, _)| program.starts_with(directory));
     if let Some((directory, wall)) = hidden {
         return format!(
@@ -92,18 +103,21 @@ impl CommandCheck {
             ProcessOutcome::Exited(status) => {
                 let stderr = stderr.text();
                 // The last line usually has the reason. Control characters are replaced, because a terminal would interpret them.
-                let last = stderr.lines().rfind(|line| !line.trim().is_empty());
+                let last = stderr.reveal().lines().rfind(|line| !line.trim().is_empty());
                 let last = last.map(|line| line.trim().replace(char::is_control, " "));
                 let parts = last.into_iter().map(|last| format!(": {last}"));
                 let remark = self.remark.iter().map(|remark| format!("; {remark}"));
-                Err(CheckError::Exit { status, detail: parts.chain(remark).collect() })
+                Err(CheckError::Exit {
+                    status,
+                    detail: Private::new(parts.chain(remark).collect::<String>()),
+                })
             }
             ProcessOutcome::Terminated(why) => Err(std::io::Error::other(why).into()),
             ProcessOutcome::OutputLimitExceeded => {
                 Err(std::io::Error::other("it exceeded the output limit").into())
             }
             ProcessOutcome::NotStarted(error) => {
-                let program = self.argv.first().cloned().unwrap_or_default();
+                let program = Private::new(self.argv.first().cloned().unwrap_or_default());
                 Err(CheckError::NotRun { program, error })
             }
         }

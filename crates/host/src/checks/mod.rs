@@ -50,6 +50,7 @@ use vipward_discovery::Balancer;
 use vipward_sys::clock;
 use vipward_sys::http::{HttpClient, HttpError};
 use vipward_sys::netlink::is_errno;
+use vipward_sys::redaction::{Private, Redacted};
 use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
 
 use crate::Context;
@@ -63,7 +64,7 @@ const FIRST_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How soon a certificate check runs again if it has not reached its certificate. Its interval can be minutes.
 const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Why a check did not pass.
+/// Why a check did not pass. It is displayed in its public form.
 #[derive(Debug, thiserror::Error)]
 enum CheckError {
     #[error("timed out after {0:?}")]
@@ -80,14 +81,14 @@ enum CheckError {
     Http(#[from] HttpError),
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    #[error("the program ended with {status}{detail}")]
+    #[error("the program ended with {status}")]
     Exit {
         status: std::process::ExitStatus,
         /// A message suffix with the last line of stderr and the check's remark.
-        detail: String,
+        detail: Private,
     },
-    #[error("{program} cannot be run: {error}{}", command::hint(program, error))]
-    NotRun { program: String, error: std::io::Error },
+    #[error("{}", command::describe_start_failure(program, error))]
+    NotRun { program: Private, error: std::io::Error },
     #[error("{0}")]
     Unit(#[from] UnitError),
     #[error("connections to port {port} are not accepted{}", if *is_partial { " by some workers, which a reload would replace" } else { "" })]
@@ -103,6 +104,17 @@ enum CheckError {
 }
 
 impl CheckError {
+    /// The message, with the program's output for operators.
+    fn describe(&self) -> Redacted {
+        if let Self::Exit { detail, .. } = self {
+            Redacted::new(self.to_string(), format!("{self}{}", detail.reveal()))
+        } else if let Self::NotRun { program, error } = self {
+            command::describe_start_failure(program, error)
+        } else {
+            self.to_string().into()
+        }
+    }
+
     /// Whether the service has not served the request as expected, but is evidently working.
     fn is_tolerated(&self) -> bool {
         matches!(self, Self::Slow(_) | Self::Limited)
@@ -130,9 +142,9 @@ pub enum CheckOutcome {
     /// The load balancer is running, but its limit for each client has rejected the check.
     Limited,
     /// The check failed for this reason.
-    Failed(String),
+    Failed(Redacted),
     /// The check's program cannot be started for this reason, so the check can never pass.
-    NotRunnable(String),
+    NotRunnable(Redacted),
 }
 
 /// Runs all of this node's checks once, concurrently. Returns their names and outcomes in configuration order.
@@ -157,9 +169,9 @@ pub async fn run_once(
                 Ok(()) => CheckOutcome::Passed,
                 Err(CheckError::Limited) => CheckOutcome::Limited,
                 Err(failure) if failure.is_unrunnable() => {
-                    CheckOutcome::NotRunnable(failure.to_string())
+                    CheckOutcome::NotRunnable(failure.describe())
                 }
-                Err(failure) => CheckOutcome::Failed(failure.to_string()),
+                Err(failure) => CheckOutcome::Failed(failure.describe()),
             };
             (index, check.name, tried)
         });

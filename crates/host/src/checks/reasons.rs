@@ -8,6 +8,7 @@ use vipward_core::{CheckEffect, CheckId, Timestamp};
 use vipward_discovery::{Balancer, Protocol};
 use vipward_manifest::{Load, Locator};
 use vipward_sys::http::CertificateValidity;
+use vipward_sys::redaction::Redacted;
 
 use super::{CheckError, HandshakeTurns, Rediscovery};
 
@@ -91,15 +92,21 @@ impl CurrentExcuse {
 
 #[derive(Clone, Debug)]
 struct FailureReason {
-    text: String,
+    text: Redacted,
     /// Whether the check's program could be started.
     runnable: bool,
 }
 
 impl FailureReasons {
-    /// Why the check's last run failed; `None` if it passed.
+    /// The public reason why the check's last run failed; `None` if it passed.
     #[must_use]
     pub fn get(&self, check: CheckId) -> Option<String> {
+        self.describe(check).map(|reason| reason.to_string())
+    }
+
+    /// Like [`Self::get`], with the program's output for operators.
+    #[must_use]
+    pub fn describe(&self, check: CheckId) -> Option<Redacted> {
         self.all().get(&check.0).map(|reason| reason.text.clone())
     }
 
@@ -112,7 +119,8 @@ impl FailureReasons {
     pub(super) fn set(&self, check: CheckId, failure: Option<&CheckError>) {
         match failure {
             Some(failure) => {
-                let text = failure.to_string().chars().take(MAX_REASON_CHARS).collect();
+                let text =
+                    failure.describe().map(|text| text.chars().take(MAX_REASON_CHARS).collect());
                 self.all()
                     .insert(check.0, FailureReason { text, runnable: !failure.is_unrunnable() });
             }

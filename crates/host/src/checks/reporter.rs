@@ -63,7 +63,9 @@ impl Reporter {
         if self.has_passed.replace(has_passed) != Some(has_passed) {
             match failure {
                 None => tracing::info!(check = self.check.name, "the check passes"),
-                Some(error) => tracing::warn!(check = self.check.name, %error, "the check fails"),
+                Some(error) => {
+                    tracing::warn!(check = self.check.name, error = %error.describe().full(), "the check fails")
+                }
             }
         }
 

@@ -71,7 +71,7 @@ impl ServerProbe {
 
 fn outcome(result: Result<(), CheckError>) -> CheckOutcome {
     let Err(error) = result else { return CheckOutcome::Passed };
-    let reason = error.to_string().chars().take(MAX_REASON_CHARS).collect();
+    let reason = error.describe().map(|text| text.chars().take(MAX_REASON_CHARS).collect());
     if error.is_local() { CheckOutcome::NotRunnable(reason) } else { CheckOutcome::Failed(reason) }
 }
 
@@ -92,6 +92,17 @@ mod tests {
                 assert_eq!(matches!(outcome(Err(error)), CheckOutcome::NotRunnable(_)), local);
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_commands_output_is_not_public() {
+        let argv = ["sh", "-c", "echo s3cr3t >&2; false"].map(str::to_owned).to_vec();
+        let probe = LvsProbe::Command(argv, ([127, 0, 0, 2], 81).into());
+        let outcome = ServerProbe::new(&probe, &mut Vec::new()).run(Duration::from_secs(30)).await;
+
+        let CheckOutcome::Failed(reason) = outcome else { panic!("{outcome:?}") };
+        assert_eq!(reason.to_string(), "the program ended with exit status: 1");
+        assert!(reason.full().ends_with(": s3cr3t"), "{}", reason.full());
     }
 
     #[tokio::test]

@@ -97,7 +97,11 @@ fn urls() {
         ("", None),
     ] {
         let target = text.parse::<HttpTarget>();
-        assert_eq!(target.ok().map(|target| target.to_string()).as_deref(), shown, "{text}");
+        assert_eq!(
+            target.ok().map(|target| target.url().full().to_owned()).as_deref(),
+            shown,
+            "{text}"
+        );
     }
 }
 
@@ -118,8 +122,9 @@ async fn a_commands_exit_status_counts() {
         "-c",
         "echo one; printf 'first\\nport 443: \\033[1mrefused\\n\\n' >&2; exit 3",
     ]);
-    let says = verdict(says, TEST_TIMEOUT).await.unwrap_err().to_string();
-    assert_eq!(says, "the program ended with exit status: 3: port 443:  [1mrefused");
+    let says = verdict(says, TEST_TIMEOUT).await.unwrap_err().describe();
+    assert_eq!(says.public(), "the program ended with exit status: 3");
+    assert_eq!(says.full(), "the program ended with exit status: 3: port 443:  [1mrefused");
 
     // No shell interprets metacharacters, and stdout of any length is discarded.
     assert!(verdict(argv(&["test", "$HOME", "=", "$HOME"]), TEST_TIMEOUT).await.is_ok());

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use vipward_manifest::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, printable};
 use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
+use vipward_sys::redaction::{Redacted, command_name};
 
 use super::Settings;
 
@@ -59,15 +60,15 @@ async fn output(
     let (end, captured) = process::run(argv, &[], kept, limits, &CancellationToken::new()).await;
     match end {
         ProcessOutcome::Exited(status) if status.success() => Ok(captured.bytes()),
-        ProcessOutcome::Exited(status) => Err(match last_lines(&captured.text()) {
-            lines if lines.is_empty() => format!("it failed ({status})"),
-            lines => format!("it failed ({status}): {lines}"),
-        }),
-        ProcessOutcome::Terminated(_) => Err(format!("it timed out after {within:?}")),
+        ProcessOutcome::Exited(status) => Err(Redacted::quoting(
+            &format!("it failed ({status})"),
+            &captured.text().map(last_lines),
+        )),
+        ProcessOutcome::Terminated(_) => Err(format!("it timed out after {within:?}").into()),
         ProcessOutcome::OutputLimitExceeded => {
-            Err(format!("it printed more than {} MiB", most >> 20))
+            Err(format!("it printed more than {} MiB", most >> 20).into())
         }
-        ProcessOutcome::NotStarted(error) => Err(format!("it could not be run: {error}")),
+        ProcessOutcome::NotStarted(error) => Err(format!("it could not be run: {error}").into()),
     }
 }
 
@@ -75,11 +76,16 @@ async fn output(
 ///
 /// # Errors
 ///
-/// The command, the way in which it failed, and the end of its output.
-pub async fn succeed(argv: &[String], within: Duration) -> Result<(), String> {
+/// The program and the way in which it failed. Operators also see its arguments, and the end of its output.
+pub async fn succeed(argv: &[String], within: Duration) -> Result<(), Redacted> {
     // The command may start a load balancer, so its descendants are not killed.
     let done = output(argv, MAX_CAPTURED_BYTES, within, OrphanPolicy::Keep).await;
-    done.map(drop).map_err(|why| format!("{}: {why}", argv.join(" ")))
+    done.map(drop).map_err(|why| {
+        Redacted::new(
+            format!("{}: {why}", command_name(argv)),
+            format!("{}: {}", argv.join(" "), why.full()),
+        )
+    })
 }
 
 /// The last lines of the output, which usually contain the error. The final line alone often only reports that the
@@ -101,14 +107,14 @@ async fn version(package: &str, within: Duration) -> ExternalResult<String> {
     let ask = |argv: [&str; 4]| argv.map(str::to_owned);
     let by_dpkg = ask(["dpkg-query", "-W", "-f=${Version}", package]);
     let by_rpm = ask(["rpm", "-q", "--qf=%{VERSION}-%{RELEASE}", package]);
-    let mut failed = String::new();
+    let mut failed = Redacted::default();
     for argv in [by_dpkg, by_rpm] {
         match output(&argv, MAX_CAPTURED_BYTES, within, OrphanPolicy::Kill).await {
             Ok(bytes) if !bytes.is_empty() => {
                 return Ok(String::from_utf8_lossy(&bytes).trim().to_owned());
             }
-            Ok(_) => failed = "it is not installed".to_owned(),
-            Err(why) if failed.is_empty() => failed = why,
+            Ok(_) => failed = "it is not installed".into(),
+            Err(why) if failed.public().is_empty() => failed = why,
             Err(_) => {}
         }
     }

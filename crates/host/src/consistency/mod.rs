@@ -259,7 +259,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
                         Ok(files) => {
                             PullOutcome::Applied { files: u32::try_from(files).unwrap_or(u32::MAX) }
                         }
-                        Err(what) => PullOutcome::Failed { what: what.into() },
+                        Err(why) => PullOutcome::Failed { what: pull::log_failure(&why).into() },
                     };
                     Input::PullFinished(outcome)
                 }

@@ -21,6 +21,7 @@ use vipward_manifest::pull::{
     CommitOutcome, Plan, PullContext, PullError, Recovered, RolledBack, Staging, Swapped,
     confirm_reload, recover,
 };
+use vipward_sys::redaction::Redacted;
 
 use super::{
     ConfigSnapshot, ConsistencyChecker, ManifestPeers, ManifestSession as _, PULL_DROP_IN_ADVICE,
@@ -37,7 +38,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// # Errors
     ///
     /// The reason for the failure. The files are unchanged, unless the message states otherwise.
-    pub(super) async fn pull(&self, from: NodeId, digest: Hash) -> Result<usize, String> {
+    pub(super) async fn pull(&self, from: NodeId, digest: Hash) -> Result<usize, Redacted> {
         let _guard = self.repairing.lock().await;
         let settings = self.settings();
         let state = settings.state.clone();
@@ -46,7 +47,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         let is_reload_owed = match self.finish_earlier(&settings).await? {
             Ok(()) => false,
             Err(why) => {
-                tracing::warn!("{why}; continuing with a new repair");
+                tracing::warn!("{}; continuing with a new repair", why.full());
                 true
             }
         };
@@ -57,7 +58,8 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             let name = settings.name(from);
             return Err(format!(
                 "the configuration of {name} has just changed; the repair will be retried"
-            ));
+            )
+            .into());
         }
 
         let own = self.scan_now().await.map_err(|error| error.to_string())?;
@@ -92,30 +94,24 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
 
     /// Commits the installed files if they pass the test, can be loaded, and bring this node in sync. Otherwise rolls
     /// back.
-    async fn try_out(&self, settings: &Settings, mut swapped: Swapped) -> Result<(), String> {
+    async fn try_out(&self, settings: &Settings, mut swapped: Swapped) -> Result<(), Redacted> {
         if let Some(test) = &settings.pull_test
             && let Err(why) = command_output::succeed(test, self.timeouts.repair).await
         {
-            return self
-                .undo(settings, swapped, format!("the fetched files were rejected by {why}"))
-                .await;
+            let why = why.map(|why| format!("the fetched files were rejected by {why}"));
+            return self.undo(settings, swapped, why).await;
         }
 
         if let Some(reload) = &settings.pull_reload {
             swapped = match recorded(swapped).await? {
                 (swapped, Ok(())) => swapped,
                 (swapped, Err(error)) => {
-                    return self.undo(settings, swapped, error.to_string()).await;
+                    return self.undo(settings, swapped, error.to_string().into()).await;
                 }
             };
             if let Err(why) = command_output::succeed(reload, self.timeouts.repair).await {
-                return self
-                    .undo(
-                        settings,
-                        swapped,
-                        format!("the fetched files could not be loaded: {why}"),
-                    )
-                    .await;
+                let why = why.map(|why| format!("the fetched files could not be loaded: {why}"));
+                return self.undo(settings, swapped, why).await;
             }
         }
 
@@ -127,7 +123,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             match verified {
                 Ok(()) => break,
                 Err(_) if Instant::now() < until => sleep(VERIFY_INTERVAL).await,
-                Err(error) => return self.undo(settings, swapped, error.to_string()).await,
+                Err(error) => return self.undo(settings, swapped, error.to_string().into()).await,
             }
         }
 
@@ -146,37 +142,43 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
     }
 
     /// Restores the old files, and reloads the load balancer if it may have loaded the new ones.
-    async fn undo(&self, settings: &Settings, swapped: Swapped, why: String) -> Result<(), String> {
+    async fn undo(
+        &self,
+        settings: &Settings,
+        swapped: Swapped,
+        why: Redacted,
+    ) -> Result<(), Redacted> {
         let back = blocking(move || swapped.rollback()).await;
-        let back = back.map_err(|error| format!("{why}; the rollback also failed: {error}"))?;
+        let back = back
+            .map_err(|error| why.map(|why| format!("{why}; the rollback also failed: {error}")))?;
+
         let displaced = displaced(&back);
+        let restored = why.map(|why| format!("{why}; the previous files were restored{displaced}"));
         match self.reload_old(settings, &back).await {
-            Ok(()) => Err(format!("{why}; the previous files were restored{displaced}")),
-            Err(error) => {
-                Err(format!("{why}; the previous files were restored{displaced}, but {error}"))
-            }
+            Ok(()) => Err(restored),
+            Err(error) => Err(Redacted::join(&[restored, error], ", but ")),
         }
     }
 
-    async fn reload_old(&self, settings: &Settings, back: &RolledBack) -> Result<(), String> {
+    async fn reload_old(&self, settings: &Settings, back: &RolledBack) -> Result<(), Redacted> {
         let (true, Some(reload)) = (back.reload, &settings.pull_reload) else { return Ok(()) };
-        command_output::succeed(reload, self.timeouts.repair)
-            .await
-            .map_err(|why| format!("the restored files could not be loaded: {why}"))?;
+        command_output::succeed(reload, self.timeouts.repair).await.map_err(|why| {
+            why.map(|why| format!("the restored files could not be loaded: {why}"))
+        })?;
         let state = settings.state.clone();
-        blocking(move || confirm_reload(&state)).await
+        Ok(blocking(move || confirm_reload(&state)).await?)
     }
 
     /// At startup, completes or undoes a repair that the previous process left unfinished.
     pub(super) async fn recover(&self) {
         let settings = self.settings();
         if let Err(why) | Ok(Err(why)) = self.finish_earlier(&settings).await {
-            tracing::error!("cannot recover from an interrupted repair: {why}");
+            tracing::error!("cannot recover from an interrupted repair: {}", why.full());
         }
     }
 
     /// Completes or undoes an earlier repair. The inner error means that only the reload of the restored files failed.
-    async fn finish_earlier(&self, settings: &Settings) -> Result<Result<(), String>, String> {
+    async fn finish_earlier(&self, settings: &Settings) -> Result<Result<(), Redacted>, Redacted> {
         let state = settings.state.clone();
         match blocking(move || recover(&state)).await? {
             Recovered::Nothing => Ok(Ok(())),
@@ -193,6 +195,13 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             }
         }
     }
+}
+
+/// Logs the details of a failed repair, and returns the public message.
+pub(super) fn log_failure(why: &Redacted) -> String {
+    let Some(details) = why.details() else { return why.to_string() };
+    tracing::warn!("the repair failed: {details}");
+    format!("{why}; the daemon's log has the details")
 }
 
 /// Records that the load balancer is about to load the new files.

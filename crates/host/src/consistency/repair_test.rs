@@ -16,7 +16,8 @@ pub const PULL_DROP_IN_ADVICE: &str = "run `sudo install -D -m 644 /usr/share/do
      daemon-reload && sudo systemctl restart vipward`";
 
 impl<P: ManifestPeers> ConsistencyChecker<P> {
-    /// Tests the prerequisites of `repair = "pull"`, if it is set. Returns a message for each passed or failed test.
+    /// Tests the prerequisites of `repair = "pull"`, if it is set. Returns an operator's message for each passed or failed
+    /// test.
     pub async fn test_repair(&self) -> Vec<Result<String, String>> {
         let settings = self.settings();
         if !settings.pulls {
@@ -30,8 +31,9 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             let outcome = command_output::succeed(test, self.timeouts.repair).await;
             results.push(outcome.map(|()| "pull_test passes".to_owned()).map_err(|why| {
                 format!(
-                    "pull_test fails in the daemon: {why}; if the files are valid, run the test outside the service's \
-                     sandbox, as in `systemd-run --quiet --wait --pipe --collect nginx -t`"
+                    "pull_test fails in the daemon: {}; if the files are valid, run the test outside the service's \
+                     sandbox, as in `systemd-run --quiet --wait --pipe --collect nginx -t`",
+                    why.full()
                 )
             }));
         }

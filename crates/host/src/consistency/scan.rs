@@ -1,6 +1,7 @@
 //! The scan loop. It rescans when a file changes, when the load balancer reloads, and periodically for changes that
 //! cause no notification.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use vipward_core::{ConfigScan, Digest, Input};
 use vipward_manifest::{EntryName, ExternalInputs, Manifest, Scanner};
 use vipward_sys::machine_boot;
+use vipward_sys::redaction::Audience;
 
 use super::changes::FileChanges;
 use super::{
@@ -65,6 +67,7 @@ pub(super) async fn run<P: ManifestPeers>(
     let mut changes = consistency.settings.clone();
     let mut reported: Option<ConfigScan> = None;
     let mut remarked: Vec<String> = Vec::new();
+    let mut logged_failures = BTreeMap::new();
     let machine_boot = machine_boot::id().unwrap_or_default();
 
     loop {
@@ -102,6 +105,14 @@ pub(super) async fn run<P: ManifestPeers>(
             if let Some(latest) = back.history(machine_boot) {
                 update_if_changed(&history, Some(latest));
             }
+
+            let failures = command_failures(&outside);
+            for (name, failure) in &failures {
+                if !logged_failures.contains_key(name) {
+                    tracing::warn!("[consistency]: {failure}");
+                }
+            }
+            logged_failures = failures;
 
             let remarks = back.remarks().to_vec();
             for remark in remarks.iter().filter(|remark| !remarked.contains(remark)) {
@@ -245,9 +256,12 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
     let outside =
         command_output::outside(settings, super::CommandTimeouts::default().command).await;
     let scanned = scan(Some(scanner), outside).await;
-    let (scanner, _, manifest) = scanned.ok_or(ConsistencyError::Interrupted)?;
+    let (scanner, outside, manifest) = scanned.ok_or(ConsistencyError::Interrupted)?;
 
-    let problems = manifest.problems().map(|it| (it.0.clone(), problem(it)));
+    let mut failures = command_failures(&outside);
+    let problems = manifest.problems().map(|(name, why)| {
+        (name.clone(), failures.remove(name).unwrap_or_else(|| problem((name, why))))
+    });
     let files = manifest.entries.keys().filter_map(|name| match name {
         EntryName::File(path) => Some(path.into()),
         EntryName::Shared
@@ -285,6 +299,16 @@ pub fn unreadable_files(manifest: &Manifest) -> Vec<(PathBuf, String)> {
 
 fn problem((name, why): (&EntryName, &str)) -> String {
     format!("{}: {}", name.describe(), vipward_manifest::printable(why))
+}
+
+/// An operator's message for each command that has failed, with its arguments and the end of its output.
+fn command_failures(outside: &ExternalInputs) -> BTreeMap<EntryName, String> {
+    let failures = outside.commands.iter().filter_map(|(command, result)| {
+        let (name, why) = (EntryName::Command(command.clone()), result.as_ref().err()?);
+        let message = format!("{}: {}", name.describe_for(Audience::Operator), why.full());
+        Some((name, message))
+    });
+    failures.collect()
 }
 
 /// Summarizes a scan for the core.

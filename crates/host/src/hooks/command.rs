@@ -42,5 +42,5 @@ pub(crate) async fn run(
         }
         ProcessOutcome::NotStarted(error) => HookOutcome::NotStarted(error),
     };
-    (outcome, began.elapsed(), output.text())
+    (outcome, began.elapsed(), output.text().reveal().to_owned())
 }

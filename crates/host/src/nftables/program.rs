@@ -31,7 +31,7 @@ pub(crate) async fn run_nft(commands: &str) -> Result<(), String> {
         ProcessOutcome::Exited(_) => {
             format!(
                 "nft failed: {}",
-                output.text().lines().take(2).collect::<Vec<_>>().join(" in: ")
+                output.text().reveal().lines().take(2).collect::<Vec<_>>().join(" in: ")
             )
         }
         ProcessOutcome::Terminated(why) => format!("nft: {why}"),

@@ -191,7 +191,7 @@ fn plans_that_cannot_sync_the_node_are_refused_with_the_reason() {
         ),
         (
             EntryName::Command("nginx -v".into()),
-            "output of `nginx -v` differs, but no file differs",
+            "output of `nginx ...` differs, but no file differs",
         ),
     ] {
         assert_eq!(refusal(&world, &name, own(), file(|_| ())), expected);

@@ -395,7 +395,7 @@ fn content_is_returned_only_while_it_matches_the_manifest() {
         shared: SharedConfigEntry { digest: Hash::of(b"{}"), text: "{}".to_owned() },
         commands: [
             ("nginx -v".to_owned(), Ok(b"nginx 1.22\n# lb-a\n".to_vec())),
-            ("hang".to_owned(), Err("it did not end within 5 s".to_owned())),
+            ("hang".to_owned(), Err("it did not end within 5 s".into())),
         ]
         .into(),
         packages: [("nginx".to_owned(), Ok("1.22.1-9".to_owned()))].into(),

@@ -9,6 +9,8 @@ use hyper::Uri;
 use hyper::header::{CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::http::uri::Authority;
 
+use crate::redaction::{Redacted, public_url};
+
 /// The value of `Content-Length` with which a request is malformed on purpose.
 pub const INVALID_LENGTH: &str = "vipward-check";
 
@@ -125,6 +127,14 @@ impl HttpTarget {
         self.options.unix_socket.is_none().then(|| bare_host(&self.authority))
     }
 
+    /// The URL. Its public form has no query.
+    #[must_use]
+    pub fn url(&self) -> Redacted {
+        let scheme = if self.tls { "https" } else { "http" };
+        let url = format!("{scheme}://{}{}", self.authority, self.path);
+        Redacted::new(public_url(&url), url)
+    }
+
     /// The URL's path and query.
     #[must_use]
     pub fn path(&self) -> &str {
@@ -175,10 +185,9 @@ impl FromStr for HttpTarget {
     }
 }
 
-/// Shows only the URL, because headers may contain credentials.
+/// Shows only the public form of the URL, because the query and the headers may contain credentials.
 impl fmt::Display for HttpTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.tls { "https" } else { "http" };
-        write!(f, "{scheme}://{}{}", self.authority, self.path)
+        self.url().fmt(f)
     }
 }

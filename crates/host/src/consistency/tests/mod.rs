@@ -290,8 +290,8 @@ async fn a_command_that_hangs_or_fails_is_reported_by_name() {
     let inventory = running.inventory().await;
     let told: Vec<&str> = inventory.problems.iter().map(|problem| &**problem).collect();
     assert_eq!(told.len(), 2, "{told:?}");
-    assert!(told.iter().any(|it| it.contains("sleep 60") && it.ends_with("it timed out after 2s")));
-    assert!(told.iter().any(|it| it.contains("exit status: 3") && it.ends_with("broken")));
+    assert!(told.iter().any(|it| it.ends_with("sh ...`: it timed out after 2s")), "{told:?}");
+    assert!(told.iter().any(|it| it.ends_with("sh ...`: it failed (exit status: 3)")), "{told:?}");
 
     // The other entries are still scanned.
     node.write("conf/a", "2\n");

@@ -79,7 +79,8 @@ async fn files_that_fail_the_test_are_not_kept_and_not_loaded() {
 
     let why = running.pull_fails(digest).await;
     assert!(
-        why.contains("directive; test failed") && why.ends_with("the previous files were restored"),
+        !why.contains("directive")
+            && why.ends_with("files were restored; the daemon's log has the details"),
         "{why}"
     );
     assert!(is_old(&node));
@@ -99,7 +100,7 @@ async fn files_that_are_not_loaded_are_not_kept_and_the_old_ones_are_loaded_agai
     let why = running.pull_fails(digest).await;
     assert!(
         why.contains("the fetched files could not be loaded")
-            && why.ends_with("the previous files were restored"),
+            && why.contains("the previous files were restored"),
         "{why}"
     );
     assert!(is_old(&node));

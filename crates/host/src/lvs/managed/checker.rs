@@ -15,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use vipward_config::{LvsCheck, LvsProbe};
 use vipward_core::Random;
 use vipward_sys::http::HttpClient;
+use vipward_sys::redaction::Redacted;
 
 use super::health::{Health, Tally};
 use crate::checks::{CheckOutcome, ServerProbe};
@@ -40,9 +41,9 @@ pub(super) struct Findings {
     /// When the last `rise` runs began, if all of them passed.
     pub(super) passing_since: Option<Instant>,
     /// Why the last conclusive run failed.
-    pub(super) failure: Option<Arc<str>>,
+    pub(super) failure: Option<Redacted>,
     /// Why this host could not perform the last run.
-    pub(super) local_error: Option<Arc<str>>,
+    pub(super) local_error: Option<Redacted>,
 }
 
 impl Findings {
@@ -162,15 +163,15 @@ impl Checker {
                 if matches!(outcome, CheckOutcome::Failed(_))
                     && tracking_table.recent_overflow().is_some()
                 {
-                    outcome = CheckOutcome::NotRunnable(FULL_TABLE.to_owned());
+                    outcome = CheckOutcome::NotRunnable(FULL_TABLE.into());
                 }
 
                 let mut findings = shared.lock().unwrap_or_else(PoisonError::into_inner);
                 let failure = match outcome {
                     CheckOutcome::Passed | CheckOutcome::Limited => None,
-                    CheckOutcome::Failed(reason) => Some(Arc::<str>::from(reason)),
+                    CheckOutcome::Failed(reason) => Some(reason),
                     CheckOutcome::NotRunnable(reason) => {
-                        (findings.passed, findings.local_error) = (false, Some(reason.into()));
+                        (findings.passed, findings.local_error) = (false, Some(reason));
                         continue;
                     }
                 };

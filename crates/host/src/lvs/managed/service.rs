@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use tokio::time::Instant;
 use vipward_config::{LvsCheck, LvsService};
+use vipward_sys::redaction::Redacted;
 
 use super::checker::RunningCheck;
 use super::health::Health;
@@ -48,7 +48,7 @@ pub struct ManagedServer {
     /// Whether an operator has drained it.
     pub drained: bool,
     /// Why a check fails or cannot run.
-    pub reason: Option<Arc<str>>,
+    pub reason: Option<Redacted>,
 }
 
 pub(super) struct RunningService {
@@ -72,7 +72,7 @@ pub(super) struct Observation {
     pub(super) status: ManagedService,
     pub(super) conditions: Vec<Condition>,
     /// Why some check cannot run on this host.
-    pub(super) local_error: Option<Arc<str>>,
+    pub(super) local_error: Option<Redacted>,
     pub(super) evidence: Evidence,
 }
 
@@ -188,7 +188,7 @@ impl RunningService {
                     tracing::info!(%service, %server, "real server is up");
                     ("on_server_up", &config.on_up)
                 } else {
-                    let reason = now.reason.as_deref().unwrap_or_default();
+                    let reason = now.reason.as_ref().map_or("", Redacted::full);
                     tracing::warn!(%service, %server, reason, "real server is down");
                     ("on_server_down", &config.on_down)
                 };

@@ -329,7 +329,7 @@ async fn a_full_tracking_table_is_reported_and_removes_no_server() {
 
     let report = table.pass(&mut manager).await;
     let server = &report.services[0].servers[0];
-    assert_eq!(server.reason.as_deref(), Some("the connection tracking table is full"));
+    assert_eq!(server.reason, Some("the connection tracking table is full".into()));
     assert_eq!(server.health, Health::Up);
     assert!(matches!(&report.problems[..], [problem] if problem.contains("nf_conntrack_max")));
 }

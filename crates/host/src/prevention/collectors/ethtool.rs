@@ -70,13 +70,13 @@ impl Ethtool {
                     format!("the output exceeds {} KiB", MAX_OUTPUT_BYTES >> 10)
                 }
                 ProcessOutcome::Exited(status) if status.success() => {
-                    let counters = parse(&output.text());
+                    let counters = parse(output.text().reveal());
                     if !counters.is_empty() {
                         return Ok(counters);
                     }
                     "the output contains no counters".to_owned()
                 }
-                ProcessOutcome::Exited(status) => match errors.text().lines().next() {
+                ProcessOutcome::Exited(status) => match errors.text().reveal().lines().next() {
                     Some(line) => {
                         let printable = line.chars().filter(|it| !it.is_control());
                         let message: String = printable.take(MAX_MESSAGE_CHARS).collect();
