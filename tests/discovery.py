@@ -4,7 +4,6 @@
 Usage: tests/discovery.py PROGRAM [CASE...]
 """
 
-import re
 import sys
 import tempfile
 from collections.abc import Callable
@@ -15,7 +14,6 @@ import composed
 import containerized
 from harness.catalogue import docker, image, podman
 from harness.catalogue.sites import Feature, Nginx
-from harness.commands import REPOSITORY
 from harness.runner import is_left_to_ci, isolated, judged, summarize
 from harness.site import Machine, build_router
 from harness.waiting import require, wait
@@ -32,7 +30,6 @@ def boot(machine: Machine) -> None:
         "systemctl disable nginx; cd /usr/lib/systemd/system; mv nginx.service edge.service; systemctl enable edge",
     )
     machine.chroot("chmod", "600", SITE.site_file)
-    machine.write("usr/share/doc/vipward/examples/read-files.conf", (REPOSITORY / "config/read-files.conf").read_text())
     machine.set_environment({"AWS_EC2_METADATA_DISABLED": "true"})
 
     machine.power_on()
@@ -51,14 +48,14 @@ def exercise(machine: Machine) -> None:
         "edge.service" in machine.shell("systemctl show -P After vipward"), f"the shutdown is not ordered:\n{output}"
     )
 
-    wait("the alarm about the private file", lambda: "config-unreadable" in status())
-    (grant,) = re.findall(r"`(sudo install [^`]*)`", output)
-    machine.shell(grant)
+    require("read-files.conf" in output, f"init has not granted access to the private file:\n{output}")
 
     # The daemon finds this include only if it can read the private file, and see nginx from inside its sandbox.
-    machine.shell(f"touch /srv/later.conf; echo 'include /srv/later.conf;' >>{SITE.site_file}; systemctl reload edge")
-    wait("the warning about the new file", lambda: "parses /srv/later.conf" in status())
-    require("config-unreadable" not in status(), "the printed command has not granted access")
+    # The status names the file because it is too large to be hashed.
+    machine.shell("truncate -s 17M /srv/users; echo 'auth_basic_user_file /srv/users;' >/srv/later.conf")
+    machine.shell(f"echo 'include /srv/later.conf;' >>{SITE.site_file}; systemctl reload edge")
+    wait("the warning about the new file", lambda: "/srv/users" in status())
+    require("config-unreadable" not in status(), "the daemon cannot read the private file")
     require(machine.shell(f"stat -c %a {SITE.site_file}").strip() == "600", "the private file's mode has changed")
 
 

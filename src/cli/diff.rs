@@ -5,18 +5,25 @@ use std::path::Path;
 use vipward_admin::api::{Client, StatusDocument};
 
 use super::{Exit, operator, print};
+use crate::site::unlisted_inputs::unequal_inputs;
 
 pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
-    match Client::new(socket).diff(node).await {
-        // `print::out` removes the colours if stdout does not support them.
-        Ok(document) if !json => {
-            let status = Client::new(socket).status().await;
-            let classes = status.map(|it| describe_classes(&it, node)).unwrap_or_default();
-            print::out(format!("{}\n{}", document.render(true), classes.join("\n")).trim_end())
-        }
-        Ok(document) => print::json(&document),
-        Err(error) => operator::report_client_error(&error),
+    let mut document = match Client::new(socket).diff(node).await {
+        Ok(document) => document,
+        Err(error) => return operator::report_client_error(&error),
+    };
+
+    let status = Client::new(socket).status().await.ok();
+    let inputs = status.iter().flat_map(|status| unequal_inputs(status, node));
+    let mut lines: Vec<String> = inputs.map(|(_, sentence)| sentence).collect();
+    document.equal &= lines.is_empty();
+    if json {
+        return print::json(&document);
     }
+
+    lines.extend(status.iter().flat_map(|status| describe_classes(status, node)));
+    // `print::out` removes the colours if stdout does not support them.
+    print::out(format!("{}\n{}", document.render(true), lines.join("\n")).trim())
 }
 
 /// The consequence for each of the two load balancers that is not in sync. Two nodes can have equal files, and both differ

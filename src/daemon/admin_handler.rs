@@ -62,6 +62,7 @@ pub(crate) struct AdminHandler {
     pub(super) reasons: FailureReasons,
     pub(super) journals: Arc<Journals>,
     pub(super) consistency: ConsistencyChecker<LinkPeers>,
+    pub(super) input_refresh: super::input_watch::InputRefresh,
     pub(super) lvs: watch::Receiver<Option<Arc<lvs::LvsStatus>>>,
     pub(super) directors: Directors,
     pub(super) signals: HostMetrics,

@@ -32,6 +32,7 @@ pub(super) fn spawn(context: &Context, handler: &Arc<AdminHandler>, metrics: &Me
     context.spawn(certificates.run());
     context.spawn(super::site_watch::serve_rediscovery(Arc::clone(handler)));
     context.spawn(super::host_facts::report(Arc::clone(handler), context.inputs.clone()));
+    context.spawn(super::input_watch::watch(Arc::clone(handler), context.inputs.clone()));
     context.spawn(report_handshakes(context.inputs.clone(), survey.clone()));
     context.spawn(watch_results(context.clone(), config.clone(), reasons, survey, metrics.clone()));
     context.spawn(watch_default_routes(context.clone(), config.clone()));

@@ -42,7 +42,7 @@ impl AdminHandler {
         {
             self.prepare_trial().await?;
         }
-        self.consistency.refresh().await;
+        tokio::join!(self.consistency.refresh(), self.input_refresh.run());
 
         // A drill measures the move with its own probe, and stops no load balancer.
         let status = self.status().await.filter(|status| status.drill.is_none());

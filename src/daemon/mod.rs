@@ -60,6 +60,7 @@ mod host_facts;
 mod host_metrics;
 mod identity;
 mod inbox;
+mod input_watch;
 mod journals;
 mod listen_watch;
 mod lvs_directors;

@@ -148,6 +148,7 @@ impl Subsystems {
             reasons: checks.reasons(),
             journals: Journals::new(journal.clone(), fetcher.clone(), names.subscribe()),
             consistency: consistency.checker.clone(),
+            input_refresh: super::input_watch::InputRefresh::default(),
             lvs: lvs.view.clone(),
             directors: directors.clone(),
             signals: host_metrics::HostMetrics {

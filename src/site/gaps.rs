@@ -1,21 +1,16 @@
 //! Finds the files and listeners of a running load balancer that `vipward.toml` does not cover.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use vipward_config::{Config, Consistency, Group};
 use vipward_core::NodeId;
-use vipward_discovery::{Balancer, Files};
-use vipward_manifest::{
-    Patterns, exclusion, is_standard_exclusion, literal_pattern, printable, toml_string,
-};
+use vipward_discovery::Balancer;
+use vipward_manifest::{exclusion, printable, toml_string};
 
 use super::container::unread_files_warning;
 use super::service_unit::unlisted_certificates_warning;
-use super::text::MAX_NAMED_FILES;
+use super::unlisted_inputs::{Coverage, all_inputs};
 use super::{Ports, destinations, file_list, port_ranges};
-
-const REMOVE_EXCLUSION: &str =
-    "unless that is intended, remove the exclusion from `consistency.files` on every node";
 
 #[derive(Debug)]
 pub(crate) struct Gap {
@@ -57,69 +52,34 @@ pub(crate) fn gaps(config: &Config, me: NodeId, balancer: &Balancer) -> Vec<Gap>
     gaps
 }
 
+/// The daemon compares the inputs outside `consistency.files` by their hashes, so those are no gap.
 fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balancer) -> Vec<Gap> {
-    let patterns = settings.patterns();
-    let aliases: Vec<_> =
-        patterns.roots().iter().filter_map(|it| Some((it.canonicalize().ok()?, it))).collect();
-    let is_linked = |real: PathBuf| {
-        let mut paths = aliases
-            .iter()
-            .filter_map(|(target, root)| Some(root.join(real.strip_prefix(target).ok()?)));
-        paths.any(|it| patterns.matches(it.components().as_path()))
-    };
-    let is_compared =
-        |path: &Path| patterns.matches(path) || path.canonicalize().is_ok_and(is_linked);
-
-    let compares_none = unknown.is_empty() && !files.parsed.iter().any(|path| is_compared(path));
-    let (chosen, templates) = (chosen_exclusions(settings), templates(files));
-    let uses: [(&str, Vec<&PathBuf>, &str, bool); 5] = [
-        ("parses", files.parsed.iter().collect(), "", compares_none),
-        ("is configured from", templates.iter().collect(), "", false),
-        (
-            "takes variables from",
-            files.environment.iter().collect(),
-            ", so the nodes can use different values",
-            false,
-        ),
-        (
-            "reads passwords from",
-            files.referenced.iter().collect(),
-            ", so a failover can restore a removed user's access",
-            false,
-        ),
-        (
-            "verifies clients with",
-            files.client_trust.difference(&files.server_certificates).collect(),
-            ", so the nodes can trust different clients",
-            false,
-        ),
-    ];
-
+    let coverage = Coverage::of(settings);
+    let inputs = all_inputs(files);
+    let is_disabled = settings.files.is_empty();
     let mut gaps = Vec::new();
-    for (verb, paths, consequence, is_ineffective) in uses {
-        let missed = paths.into_iter().filter(|path| !is_compared(path));
-        let (accepted, overlooked): (Vec<_>, Vec<_>) =
-            missed.partition(|path| chosen.excludes(path));
-        let advice = comparison_advice(&patterns, files, &overlooked);
 
-        for (paths, usual_kind, fix) in [
-            (overlooked, GapKind::Partial, advice.as_str()),
-            (accepted, GapKind::Accepted, REMOVE_EXCLUSION),
-        ] {
-            let kind = match (settings.files.is_empty(), is_ineffective) {
-                (true, _) => GapKind::Accepted,
-                (false, true) => GapKind::Ineffective,
-                (false, false) => usual_kind,
-            };
-            let Some(paths) = list(&paths) else { continue };
-            gaps.push(kind.with(&format!(
-                "{name} {verb} {paths}, which vipward does not compare{consequence}; {fix}"
-            )));
-        }
+    if is_disabled || unknown.is_empty() && !files.parsed.iter().any(|path| coverage.lists(path)) {
+        let kind = if is_disabled { GapKind::Accepted } else { GapKind::Ineffective };
+        gaps.extend(list(&Vec::from_iter(&files.parsed)).map(|paths| {
+            kind.with(&format!(
+                "{name} parses {paths}, which `consistency.files` does not list, so a node that misses a change is not \
+                 quarantined; add the files there on every node"
+            ))
+        }));
     }
 
+    let excluded: Vec<_> =
+        inputs.iter().filter(|path| coverage.excludes(path) && !coverage.lists(path)).collect();
+    gaps.extend(list(&excluded).map(|paths| {
+        GapKind::Accepted.with(&format!(
+            "{name} uses {paths}, which vipward does not compare; unless that is intended, remove the exclusion from \
+             `consistency.files` on every node"
+        ))
+    }));
+
     let written: Vec<PathBuf> = files.written.iter().map(PathBuf::from).collect();
-    let compared: Vec<_> = written.iter().filter(|it| it.is_file() && is_compared(it)).collect();
+    let compared: Vec<_> = written.iter().filter(|it| it.is_file() && coverage.lists(it)).collect();
     gaps.extend(list(&compared).map(|paths| {
         GapKind::Partial.with(&format!(
             "{name} writes to {paths}, which vipward compares, so the nodes will differ; add an exclusion to \
@@ -128,47 +88,6 @@ fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balance
     }));
 
     gaps
-}
-
-/// The exclusions by which the operator has accepted that a file is not compared.
-fn chosen_exclusions(settings: &Consistency) -> Patterns {
-    let mut texts = settings.files.clone();
-    texts.retain(|text| !is_standard_exclusion(text));
-    Patterns::parse(&texts).unwrap_or_default()
-}
-
-/// How to compare the first few `paths`, or to accept that they are not compared.
-fn comparison_advice(patterns: &Patterns, files: &Files, paths: &[&PathBuf]) -> String {
-    let (mut additions, mut exclusions, mut private) = (Vec::new(), Vec::new(), Vec::new());
-    for path in paths.iter().take(MAX_NAMED_FILES) {
-        let literal = literal_pattern(path);
-        exclusions.push(toml_string(&exclusion(path)));
-        additions.extend((!patterns.includes(path)).then(|| toml_string(&literal)));
-        additions.extend(patterns.excludes(path).then(|| toml_string(&format!("!!{literal}"))));
-
-        let is_secret = files.referenced.contains(*path)
-            || files.environment.contains(*path)
-            || files.is_private(path);
-        private.extend(is_secret.then(|| toml_string(&literal)));
-    }
-
-    let hashed = if private.is_empty() {
-        String::new()
-    } else {
-        format!(" and {} to `consistency.digest_only`", private.join(", "))
-    };
-    format!(
-        "on every node, add {} to `consistency.files`{hashed}, or accept this with {}",
-        additions.join(", "),
-        exclusions.join(", ")
-    )
-}
-
-/// The templates that the official nginx image renders. Blocks.
-fn templates(files: &Files) -> Vec<PathBuf> {
-    let patterns =
-        Patterns::parse(&files.template_patterns().collect::<Vec<_>>()).unwrap_or_default();
-    patterns.with_links(files.links).existing_paths().filter(|path| path.is_file()).collect()
 }
 
 fn applied(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
@@ -189,8 +108,8 @@ fn applied(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
 }
 
 fn unmounted(settings: &Consistency, Balancer { name, files, .. }: &Balancer) -> Option<Gap> {
-    let chosen = chosen_exclusions(settings);
-    let paths: Vec<_> = files.unmounted.iter().filter(|path| !chosen.excludes(path)).collect();
+    let coverage = Coverage::of(settings);
+    let paths: Vec<_> = files.unmounted.iter().filter(|path| !coverage.excludes(path)).collect();
 
     Some(GapKind::Partial.with(&format!(
         "{name} reads {} from its container's image, which vipward does not compare; mount the configuration from the \

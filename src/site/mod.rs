@@ -16,6 +16,7 @@ pub(crate) mod service_unit;
 pub(crate) mod sync;
 mod text;
 mod traffic;
+pub(crate) mod unlisted_inputs;
 mod unloaded;
 mod unverified;
 

@@ -168,6 +168,11 @@ fn hidden(path: &Path) -> Option<(&'static str, PathBuf)> {
     })
 }
 
+/// Whether the shipped unit hides `path`, so that the daemon cannot tell whether it exists. Blocks.
+pub(crate) fn may_be_hidden(path: &Path) -> bool {
+    hidden(path).is_some()
+}
+
 /// Replaces the outermost link in `path`, whose target need not exist.
 fn follow_link(path: &Path) -> Option<PathBuf> {
     let link = path.ancestors().filter(|above| above.is_symlink()).last()?;

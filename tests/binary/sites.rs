@@ -232,9 +232,7 @@ fn the_settings_for_a_strict_site_pass_until_the_site_changes() {
 
         node.write("later.conf", "server { listen 80; listen 443; return 444; }");
         node.start_nginx("include ROOT/later.conf;");
-        let gap = "parses ROOT/later.conf, which vipward does not compare";
-        node.assert_has(&node.check(&file).exits(0).stderr, &[gap, "probe of group web: fails"]);
-        node.wait_for_status("later.conf");
+        node.assert_has(&node.check(&file).exits(0).stderr, &["probe of group web: fails"]);
     });
 }
 
@@ -364,7 +362,7 @@ fn a_private_file_is_excluded_only_if_it_is_not_used() {
         }
 
         let excluded = node.check(&file.replace("conf/notes", "conf/users"));
-        node.assert_has(&excluded.stderr, &["reads passwords from ROOT/conf/users"]);
+        node.assert_has(&excluded.stderr, &["uses ROOT/conf/users"]);
     });
 }
 

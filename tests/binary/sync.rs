@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::fixture::{Cluster, NAMES, Ran, WITNESS};
+use crate::fixture::{Cluster, NAMES, Plan, Ran, WITNESS};
 
 fn config_path(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.plan.path(&format!("{}.toml", NAMES[node]))
@@ -43,6 +43,32 @@ fn a_standby_and_a_witness_get_the_masters_settings_and_keep_their_own_keys() {
     assert!(sync(&cluster, 0, &["--yes"]).exits(1).stderr.contains("lb-a is the master"));
     assert!(sync(&cluster, 1, &["--from", "lb-x"]).exits(1).stderr.contains("lb-x"));
     cluster.assert_undisturbed();
+}
+
+#[test]
+fn status_and_sync_say_unknown_while_neither_daemon_can_read_a_file() {
+    let plan = Plan::new();
+    let path = plan.path("users");
+    // A file above the size limit is unreadable even for root.
+    fs::File::create(&path).unwrap().set_len(17 << 20).unwrap();
+    let consistency = format!("[consistency]\nfiles = ['{}']\n\n[limits]", path.display());
+    let mut cluster = plan.with("[limits]", &consistency).start();
+    cluster.wait_leads(0);
+    cluster
+        .wait_status(1, "is ready", |it| it["standing"] == "ready" && it["reference"].is_object());
+
+    for node in [0, 1, WITNESS] {
+        let status = cluster.ask(node, &["status"]).stdout;
+        let row = status.lines().find(|line| line.starts_with("lb-b ") && line.contains("standby"));
+        assert!(row.is_some_and(|row| row.contains("unknown") && row.contains("yes")), "{status}");
+    }
+    let report = sync(&cluster, 1, &["--yes", "--json"]).exits(0).json();
+    assert_eq!(report["outcome"], "unknown");
+    assert!(report["message"].to_string().contains("users"), "{report}");
+
+    fs::write(&path, "").unwrap();
+    cluster.wait_status(1, "is in sync", |it| it["reference"]["consistent"] == true);
+    assert_eq!(sync(&cluster, 1, &["--json"]).exits(0).json()["outcome"], "unchanged");
 }
 
 #[test]

@@ -254,7 +254,7 @@ def uncompared_certificates_are_named_even_if_nothing_differs(cluster: Cluster) 
     cluster.roll_out(4)
     cluster.run("vipward sync --yes", "now matches")
 
-    cluster.run("vipward sync", "already matches", "neither compared nor copied: /srv/certs/site.pem\n")
+    cluster.run("vipward sync", "already matches", "but not copied: /srv/certs/site.pem\n")
 
 
 def a_load_balancer_that_cannot_start_is_repaired(cluster: Cluster) -> None:
@@ -367,9 +367,46 @@ def reaching_maxconn_on_a_port_from_the_environment_causes_no_failover(cluster: 
     require("because of maxconn" in master.shell("journalctl -u vipward"), "no check has timed out")
 
 
-def an_environment_file_is_reported_because_the_configuration_uses_it(cluster: Cluster) -> None:
-    warning = "takes variables from /etc/default/haproxy"
-    wait("the warning", lambda: warning in " ".join(cluster.standby.inside("vipward", "status").split()))
+def the_environment_file_is_compared_but_not_transmitted(cluster: Cluster) -> None:
+    cluster.master.shell("echo TOKEN=secret >>/etc/default/haproxy")
+    wait("the drift", lambda: cluster.status()["reference"]["consistent"] is False)
+
+    output = cluster.standby.shell(f"vipward diff {cluster.master.name}")
+    require("/etc/default/haproxy" in output and "secret" not in output, f"the diff is wrong:\n{output}")
+
+    cluster.master.shell("sed -i /TOKEN/d /etc/default/haproxy")
+    wait("equal nodes", lambda: cluster.status()["reference"]["consistent"])
+
+
+def a_file_outside_the_patterns_blocks_a_switchover_only_after_it_was_equal(cluster: Cluster) -> None:
+    def wait_for(*states: str) -> None:
+        def has_states() -> bool:
+            return tuple(entry["state"] for entry in cluster.status()["peers"][0]["unequal_inputs"]) == states
+
+        wait(f"the states {states}", has_states)
+
+    for machine in (cluster.standby, cluster.master):
+        machine.write("/srv/later.acl", f"# {machine.name}\n")
+        machine.write(cluster.site, machine.read(cluster.site) + "    acl later src -f /srv/later.acl\n")
+        machine.shell("sleep 0.1; systemctl reload haproxy")
+    wait_for("differs")
+    cluster.run("vipward sync", "it is unknown whether", "/srv/later.acl")
+
+    cluster.standby.write("/srv/later.acl", cluster.master.read("/srv/later.acl"))
+    wait_for()
+    cluster.run("vipward sync", "already matches")
+
+    # The command itself must notice the edit.
+    switchover = f"vipward switchover web --to {cluster.standby.name}"
+    output = cluster.master.shell(f"echo 203.0.113.2 >/srv/later.acl; {switchover}", succeeds=False)
+    require("has a different configuration" in output, f"the refusal has a different reason:\n{output}")
+    wait_for("drifted")
+    cluster.run("vipward sync", "/srv/later.acl", "copy it manually", succeeds=False)
+    cluster.run(f"vipward diff {cluster.master.name}", "has begun to differ", "make /srv/later.acl equal")
+
+    cluster.standby.shell("chmod 600 /srv/later.acl")
+    wait_for("unknown")
+    cluster.run("vipward status", "cannot read /srv/later.acl")
 
 
 def a_port_that_the_daemon_cannot_resolve_is_reported(cluster: Cluster) -> None:
@@ -417,7 +454,8 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         wait_accepts_an_unloaded_acl_only_on_request,
         no_request_was_lost,
         reaching_maxconn_on_a_port_from_the_environment_causes_no_failover,
-        an_environment_file_is_reported_because_the_configuration_uses_it,
+        the_environment_file_is_compared_but_not_transmitted,
+        a_file_outside_the_patterns_blocks_a_switchover_only_after_it_was_equal,
         a_port_that_the_daemon_cannot_resolve_is_reported,
     ],
 }

@@ -100,6 +100,16 @@ impl Keys {
         Ok(STANDARD.encode(key))
     }
 
+    /// A short hash of `data` under the first key. Without that key, a guess at `data` cannot be tested against it.
+    #[must_use]
+    pub fn keyed_hash(&self, data: &[u8]) -> u64 {
+        let mut key = self.signer.clone();
+        absorb_field(&mut key, b"vipward keyed hash");
+        absorb_field(&mut key, data);
+        let mac: [u8; 32] = key.finalize().into_bytes().into();
+        mac.first_chunk().copied().map_or(0, u64::from_be_bytes)
+    }
+
     /// Signs a request.
     pub(super) fn sign(&self, signed_fields: &SignedFields<'_>) -> Mac {
         Mac(signed_fields.absorb(self.signer.clone()).finalize().into_bytes().into())

@@ -101,13 +101,15 @@ fn own_row(status: &StatusDocument, groups: &[GroupDocument], me: &str) -> Row {
     };
 
     let calls = preflight(member.then_some(status.preflight.ok));
-    let consistent = status.reference.as_ref().and_then(|reference| reference.consistent);
+    let reference = status.reference.as_ref();
+    let configuration =
+        reference.map_or_else(none, |reference| configuration(reference.consistent));
     let (role, takes_over) = standing(groups, me, member, Some(&status.standing));
     let holding = groups.iter().any(|group| group.role == RoleName::Holding);
     let role = if holding { bad("holding") } else { role };
 
     let address = address(status.links.first());
-    let cells = [address, role, takes_over, checks, calls, configuration(consistent), none()];
+    let cells = [address, role, takes_over, checks, calls, configuration, none()];
     Row { name: me.to_owned(), cells }
 }
 
@@ -153,7 +155,8 @@ fn peer_row(status: &StatusDocument, peer: &PeerDocument, groups: &[GroupDocumen
 
     let address = address(peer.links.first().map(|link| &link.address));
     let (role, takes_over) = standing(groups, name, member, peer.standing.as_deref());
-    let cells = [address, role, takes_over, checks, calls, configuration(peer.consistent), links];
+    let configuration = if heard { configuration(peer.consistent) } else { none() };
+    let cells = [address, role, takes_over, checks, calls, configuration, links];
     Row { name: name.to_owned(), cells }
 }
 
@@ -223,7 +226,7 @@ fn configuration(consistent: Option<bool>) -> (String, Style) {
     match consistent {
         Some(true) => good("in sync"),
         Some(false) => bad("DIFFERS"),
-        None => none(),
+        None => ("unknown".into(), FAINT),
     }
 }
 

@@ -79,7 +79,7 @@ async fn run(args: &SyncArgs, report: &mut Report) -> Result<(Outcome, String)> 
         }
     }
 
-    report.remaining = proposal.remaining_differences(&client).await?;
+    proposal.verify(&client, report).await?;
     Ok(report.conclusion())
 }
 

@@ -18,7 +18,14 @@ pub(super) fn differences(manifests: &SyncManifests) -> Vec<Difference> {
     differences
 }
 
-pub(super) fn is_unverified(manifests: &SyncManifests, name: &EntryName) -> bool {
+/// Names the files whose contents may differ, because neither daemon can read them.
+pub(super) fn unverified(manifests: &SyncManifests) -> Option<String> {
+    let names = manifests.theirs.entries.keys().filter(|name| is_unverified(manifests, name));
+    file_list(names.filter_map(EntryName::path))
+        .map(|files| format!("neither daemon can read {files}"))
+}
+
+fn is_unverified(manifests: &SyncManifests, name: &EntryName) -> bool {
     let metadata = |manifest: &Manifest| manifest.entries.get(name)?.metadata;
     metadata(&manifests.own).is_some() && metadata(&manifests.own) == metadata(&manifests.theirs)
 }
@@ -114,5 +121,5 @@ pub(super) fn uncompared_warning(used: &Files, compared: &Patterns) -> Option<St
     paths.retain(|path| !compared.matches(path));
 
     let files = file_list(paths.iter().map(|path| path.display()))?;
-    Some(format!("used by the load balancer, but neither compared nor copied: {files}"))
+    Some(format!("used by the load balancer, but not copied: {files}"))
 }

@@ -17,7 +17,8 @@ use super::records::Records;
 use super::report::Report;
 use super::settings::LocalFile;
 use super::{files, trust};
-use crate::site::{container, file_list};
+use crate::site::container;
+use crate::site::unlisted_inputs::unequal_inputs;
 
 /// The changes for which the operator's consent is requested.
 pub(crate) struct Proposal {
@@ -118,21 +119,31 @@ impl Proposal {
         self.balancer.is_none() && !self.reloads_daemon
     }
 
-    /// Compares the nodes again, and describes each difference.
-    pub(crate) async fn remaining_differences(&self, client: &Client) -> Result<Vec<String>> {
-        let source = Source::fetch(client, &self.from).await;
-        let source = source.context("the sync has finished, but the nodes cannot be compared")?;
+    /// Compares the nodes again, and reports each difference and each file that could not be compared.
+    pub(crate) async fn verify(&self, client: &Client, report: &mut Report) -> Result<()> {
+        let failed = "the sync has finished, but the nodes cannot be compared";
+        let source = Source::fetch(client, &self.from).await.context(failed)?;
 
         let mut differences = files::differences(&source.manifests);
         differences.retain(|it| self.covers_files || it.name == EntryName::Shared);
-        let mut remaining: Vec<_> =
+        report.remaining =
             differences.iter().map(|it| it.sentence(&self.node, &self.from)).collect();
 
         let unloaded = files::unloaded_here(&source.manifests).filter(|_| self.covers_files);
-        remaining.extend(
+        report.remaining.extend(
             unloaded.map(|name| format!("{} is not loaded on {}", name.describe(), self.node)),
         );
-        Ok(remaining)
+
+        report.unverified.extend(files::unverified(&source.manifests));
+        for (has_drifted, sentence) in
+            unequal_inputs(&client.status().await.context(failed)?, &self.from)
+        {
+            match has_drifted {
+                true => report.remaining.push(format!("{sentence}: copy it manually")),
+                false => report.unverified.push(sentence),
+            }
+        }
+        Ok(())
     }
 }
 
@@ -239,7 +250,6 @@ impl<'a> Source<'a> {
 
         let compared = &context.settings.files;
         let instance = running_instance(local.config.consistency.applied.as_ref(), compared);
-        report.warnings.extend(self.unverified_warning());
         if let Some(instance) = &instance {
             report.warnings.extend(files::uncompared_warning(&instance.files, compared));
         }
@@ -287,15 +297,6 @@ impl<'a> Source<'a> {
             }
         }
         Ok((preview, Some(balancer)))
-    }
-
-    fn unverified_warning(&self) -> Option<String> {
-        let theirs = &self.manifests.theirs;
-        let unverified =
-            theirs.entries.keys().filter(|name| files::is_unverified(&self.manifests, name));
-        file_list(unverified.filter_map(EntryName::path)).map(|files| {
-            format!("neither daemon can read {files}, so only the metadata is compared")
-        })
     }
 }
 

@@ -17,6 +17,8 @@ pub(crate) enum Outcome {
     DryRun,
     /// The nodes match now.
     Synced,
+    /// No difference remains in the compared files, but some files could not be compared, or may differ on purpose.
+    Unknown,
     /// Differences remain that the sync could not copy.
     Incomplete,
     #[default]
@@ -39,6 +41,7 @@ pub(crate) struct Report {
     pub(crate) not_copied: Vec<String>,
     pub(crate) warnings: Vec<String>,
     pub(crate) remaining: Vec<String>,
+    pub(crate) unverified: Vec<String>,
 }
 
 impl Report {
@@ -47,6 +50,18 @@ impl Report {
         let Self { node, from, .. } = self;
 
         match (self.remaining.is_empty(), self.applied) {
+            (true, applied) if !self.unverified.is_empty() => {
+                let state = if applied {
+                    "the changes were applied, but"
+                } else {
+                    "nothing was changed, and"
+                };
+                let reasons = self.unverified.join("; ");
+                (
+                    Outcome::Unknown,
+                    format!("{state} it is unknown whether {node} matches {from}: {reasons}"),
+                )
+            }
             (true, false) => (Outcome::Unchanged, format!("{node} already matches {from}")),
             (true, true) => (
                 Outcome::Synced,

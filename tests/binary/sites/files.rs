@@ -1,32 +1,31 @@
-//! The warnings about files that are not compared.
+//! The files that `init` selects, and those that the daemon compares although they are not listed.
 
 use super::{LAN, Node, on_node};
 use crate::fixture::wait_until;
 
 #[test]
-fn only_the_operators_own_exclusion_silences_the_warning_about_a_later_file() {
+fn the_daemon_compares_a_later_file_unless_the_operator_has_excluded_it() {
     on_node(|node| {
         node.start_nginx("server { listen 80; return 200; }");
         let (_, file) = node.init(LAN);
 
-        node.shell(
-            "mkdir ROOT/conf/ssl; cd ROOT/conf/ssl; touch params local users; cp ROOT/site.pem ca",
-        );
+        // The status names a compared file only if it cannot be hashed.
+        node.shell("mkdir ROOT/conf/ssl; cd ROOT/conf/ssl; truncate -s 17M users local");
         node.start_nginx(
-            "server { listen 80; include ssl/params; include ssl/local; auth_basic_user_file ssl/users;
-                      ssl_client_certificate ssl/ca; return 200; }",
+            "server { listen 80; auth_basic_user_file ssl/users; location /a { auth_basic_user_file ssl/local; } }",
         );
-        let with = |patterns: &str| file.replace("files = [", &format!("files = [{patterns},"));
-        node.configure(&with("'!ROOT/conf/ssl/local'"));
+        let file = file.replace("files = [", "files = ['!ROOT/conf/ssl/local',");
+        node.configure(&file);
 
-        let status = node.wait_for_status("verifies");
-        let advised = ["params", "users", "ca"].map(|name| format!("\"!!ROOT/conf/ssl/{name}\""));
-        node.assert_has(&status, &advised.each_ref().map(String::as_str));
-        assert!(!status.contains("ssl/local"), "{status}");
+        let status = node.wait_for_status("ssl/users");
+        node.assert_has(
+            &status,
+            &["the daemon on lb-a cannot read ROOT/conf/ssl/users, so it is unknown"],
+        );
 
-        let warnings = node.check(&with(&advised.join(","))).stderr;
+        let warnings = node.check(&file).stderr;
         assert_eq!(warnings.matches("does not compare").count(), 1, "{warnings}");
-        node.assert_has(&warnings, &["parses ROOT/conf/ssl/local,"]);
+        node.assert_has(&warnings, &["uses ROOT/conf/ssl/local,"]);
     });
 }
 

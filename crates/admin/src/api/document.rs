@@ -77,8 +77,8 @@ pub struct StatusDocument {
     /// Notes about the `[consistency]` settings, such as a pattern that matches no file.
     #[serde(default)]
     pub remarks: Vec<String>,
-    /// Where `vipward.toml` does not fit this node's load balancer or network, such as a parsed file that is not
-    /// compared. Also responses and certificates that pass, but suggest a problem.
+    /// Where `vipward.toml` does not fit this node's load balancer or network, such as a port that is not
+    /// bridged. Also responses and certificates that pass, but suggest a problem.
     #[serde(default)]
     pub site_warnings: Vec<String>,
     /// The state of LVS in this node's kernel.
@@ -203,7 +203,8 @@ pub struct ReferenceDocument {
     /// The reference configuration's version, which consists of an election term and a counter, such as `42.1`. A
     /// higher version supersedes a lower one.
     pub version: String,
-    /// Whether this node is in sync: it would serve what the master serves.
+    /// Whether this node is in sync: it would serve what the master serves. Null if that is unknown, as while a file is
+    /// unreadable.
     pub consistent: Option<bool>,
     /// If the node differs from the master, which of the two has changed since they were last the same: `node`,
     /// `master` or `both`. Null if that is unknown.
@@ -346,7 +347,8 @@ pub struct PeerDocument {
     pub standing: Option<String>,
     /// The peer's configuration digest.
     pub digest: Option<String>,
-    /// Whether the peer is in sync: it would serve what the master serves.
+    /// Whether the peer is in sync: it would serve what the master serves. Null if that is unknown, as while a file is
+    /// unreadable.
     #[serde(default)]
     pub consistent: Option<bool>,
     /// If the node differs from the master, which of the two has changed since they were last the same: `node`,
@@ -356,6 +358,10 @@ pub struct PeerDocument {
     /// What to do about the differences, if the peer is not in sync.
     #[serde(default)]
     pub advice: Option<String>,
+    /// The files outside `consistency.files` that a load balancer uses, and that are not known to be equal on the peer
+    /// and on this node.
+    #[serde(default)]
+    pub unequal_inputs: Vec<UnequalInputDocument>,
     /// A check or certificate that fails on the peer, but not on this node. Prefix the text with the peer's name to get
     /// a full sentence.
     #[serde(default)]
@@ -381,6 +387,16 @@ pub struct PeerDocument {
     pub one_way: Option<String>,
     /// The links to the peer.
     pub links: Vec<LinkDocument>,
+}
+
+/// A discovered input that is not known to be equal on two load balancers.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UnequalInputDocument {
+    /// The file's path, or a wildcard include, which stands for the names that match it.
+    pub name: String,
+    /// `drifted` if the input differs after having been equal, `differs` if it has never been equal, or `unknown`.
+    pub state: String,
 }
 
 /// An active alarm on a peer. The peer's own status has the message.

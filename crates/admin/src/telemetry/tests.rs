@@ -92,6 +92,7 @@ fn status() -> Status {
             failing: None,
             is_weakened: false,
             host_facts: vipward_core::HostFacts::default(),
+            unequal_inputs: Vec::new(),
             preflight_ok: Some(true),
             preflight_reason: None,
             alarms: Vec::new(),

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vipward_faults::fault;
+
 use super::{Node, text};
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::alarm::AlarmName;
@@ -16,7 +18,21 @@ use crate::protocol::types::{Digest, NodeId, Standing, Timestamp};
 const DRIFT_ALARM_HEARTBEATS: u32 = 5;
 
 impl Shared {
-    /// Whether a node is in sync with the master; `None` if unknown.
+    /// What the status reports: like [`Self::is_consistent`], but unknown while a part of the configuration has not been
+    /// compared (rule: unknown contents).
+    #[fault(UncomparedIsInSync: is_compared = true)]
+    pub(crate) fn verified_consistency(&self, node: NodeId) -> Option<bool> {
+        // Nodes with the same digest have the same unreadable entries, even if only one of them reports that.
+        let mut unreadable =
+            self.config.members().filter(|other| self.has_unreadable_entries(*other));
+        let is_read = unreadable.all(|other| self.contents_of(other) != self.contents_of(node));
+        let is_compared =
+            !self.config.is_balancer(node) || is_read && self.has_masters_inputs(node);
+
+        self.is_consistent(node).filter(|is_consistent| !is_consistent || is_compared)
+    }
+
+    /// Whether no difference between a node and the master is known; `None` if they cannot be compared at all.
     pub(crate) fn is_consistent(&self, node: NodeId) -> Option<bool> {
         let me = self.config.me;
         if !self.config.is_balancer(node) {
@@ -29,7 +45,7 @@ impl Shared {
         };
         let digest = self.digest_of(node).filter(|_| !joining)?;
         match self.consistency.reference {
-            Some(_) => Some(self.is_node_in_sync(node)),
+            Some(_) => Some(self.is_node_in_sync(node) && self.differing_inputs(node).is_empty()),
             // Without a reference configuration, compare with this node's configuration.
             None if self.is_witness() => Some(self.shared_of(node)? == self.config.shared),
             None => Some(self.digest().known()? == digest),

@@ -159,6 +159,8 @@ impl Node {
             handshakes: self.shared.reported_handshakes(),
             certificate_files: self.shared.certificate_files_of(self.shared.config.me),
             host_facts: self.shared.host_facts.clone(),
+            has_unreadable_entries: self.shared.has_unreadable_entries(self.shared.config.me),
+            discovered_inputs: self.shared.consistency.discovered_inputs.clone(),
             shared: self.shared.config.shared,
             reference: self.shared.consistency.reference,
             admissions: self.shared.consistency.admissions.clone(),

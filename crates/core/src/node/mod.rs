@@ -158,6 +158,10 @@ impl Node {
                 self.shared.certificates.set_expired(names.as_deref())
             }
             Input::HostFacts(facts) => self.shared.host_facts = facts,
+            Input::DiscoveredInputs(inputs) => {
+                self.shared.consistency.discovered_inputs = inputs;
+                self.shared.beat_now = true; // The master tests a switchover against the last heartbeat.
+            }
             Input::Handshakes(results) => self.shared.certificates.set_handshakes(now, &results),
             Input::CertificateFiles(paths) => {
                 self.shared.certificates.files = CertificateList::new(paths)

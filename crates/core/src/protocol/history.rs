@@ -1,5 +1,8 @@
 //! The history with which a load balancer compares its configuration three ways, as a merge does (rule: missed change).
 
+use std::collections::BTreeSet;
+
+use crate::protocol::discovered_inputs::EqualInput;
 use crate::protocol::reference::Reference;
 use crate::protocol::types::{Digest, NodeId};
 
@@ -58,6 +61,8 @@ pub struct ChangeHistory {
     /// Whether this node has had a change of its own, in service or during a planned absence, since it last had the
     /// master's files.
     pub has_protected_change: bool,
+    /// The discovered inputs that this node has seen equal on two load balancers.
+    pub equal_inputs: BTreeSet<EqualInput>,
 }
 
 /// Which of a load balancer and the master has changed its configuration since their [`Base`].

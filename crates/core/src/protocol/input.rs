@@ -12,6 +12,7 @@ use crate::protocol::certificate::Handshakes;
 use crate::protocol::command::Switchover;
 use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
+use crate::protocol::discovered_inputs::DiscoveredInputs;
 use crate::protocol::drill::DrillCommand;
 use crate::protocol::history::ChangeHistory;
 use crate::protocol::host_facts::HostFacts;
@@ -146,6 +147,8 @@ pub enum Input {
     ExpiredCertificates(Option<Vec<Arc<str>>>),
     /// What the peers need to know about this host.
     HostFacts(HostFacts),
+    /// The load balancer's discovered inputs have changed; `None` if they are unknown.
+    DiscoveredInputs(Option<Arc<DiscoveredInputs>>),
     /// The results of the latest handshakes with the load balancer.
     Handshakes(Handshakes),
     /// The files in HAProxy's certificate directories. Empty if there are none, or if they are unknown.

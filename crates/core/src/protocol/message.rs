@@ -12,6 +12,7 @@ use crate::protocol::certificate::{CertificateFiles, Handshakes};
 use crate::protocol::check_failure::CheckFailure;
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::comparison::ComparisonReport;
+use crate::protocol::discovered_inputs::DiscoveredInputs;
 use crate::protocol::history::{ChangedSide, Revision};
 use crate::protocol::host_facts::HostFacts;
 use crate::protocol::reference::{Admission, Exception, Reference};
@@ -104,6 +105,10 @@ pub struct Heartbeat {
     pub certificate_files: Option<CertificateFiles>,
     /// What the sender reports about its host.
     pub host_facts: HostFacts,
+    /// Whether the sender's last scan could not read an entry of its configuration.
+    pub has_unreadable_entries: bool,
+    /// The sender's discovered inputs; `None` if they are unknown.
+    pub discovered_inputs: Option<Arc<DiscoveredInputs>>,
     /// The digest of the vipward settings that all nodes share, including witnesses.
     pub shared: Digest,
     /// The newest reference configuration that the sender knows.

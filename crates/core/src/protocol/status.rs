@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterStatus, WriteBudget};
 use crate::protocol::config::OnIsolation;
+use crate::protocol::discovered_inputs::InputState;
 use crate::protocol::drill::Drill;
 use crate::protocol::event::{CheckState, OwnershipName, RoleName};
 use crate::protocol::history::ChangedSide;
@@ -238,6 +239,8 @@ pub struct PeerStatus {
     pub changed: Option<ChangedSide>,
     /// What to do about the differences, if the peer is a load balancer that is not in sync.
     pub drift_advice: Option<Arc<str>>,
+    /// The discovered inputs that are not known to be equal on the peer and on this node.
+    pub unequal_inputs: Vec<(Arc<str>, InputState)>,
     /// What fails on the peer but not on this node, as a phrase that follows the peer's name.
     pub own_failure: Option<Arc<str>>,
     /// When this node saw the peer's configuration begin to differ from the reference configuration.

@@ -75,7 +75,7 @@ pub(crate) fn write(net: &mut Net, nodes: &[NodeId], files: Files) {
     net.run(H);
 }
 
-fn switch_over(net: &mut Net, to: NodeId, force: bool) -> OperatorResult {
+pub(crate) fn switch_over(net: &mut Net, to: NodeId, force: bool) -> OperatorResult {
     net.input(W, switchover(Some(to), force));
     net.run(H * 2);
     net.command_results.pop().unwrap()

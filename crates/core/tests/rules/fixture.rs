@@ -435,6 +435,8 @@ impl Rig {
             lease_limit: None,
             expired_certificates: None,
             host_facts: vipward_core::HostFacts::default(),
+            has_unreadable_entries: false,
+            discovered_inputs: None,
             handshakes: [].into(),
             shared: beat.shared,
             reference: self.reference,

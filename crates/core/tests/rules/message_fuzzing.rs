@@ -178,6 +178,8 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 handshakes: [("site".into(), vipward_core::CertificateState::Wrong)].into(),
                 expired_certificates: rng.b().then(|| ["site.crt".into()].into()),
                 host_facts: vipward_core::HostFacts::default(),
+                has_unreadable_entries: false,
+                discovered_inputs: None,
                 shared: rng.digest(),
                 reference: rng.reference(),
                 admissions: rng.admissions(),

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use vipward_core::{Base, ChangeHistory, NodeId, OwnRevision, PlannedAbsence, Revision};
+use vipward_core::{
+    Base, ChangeHistory, EqualInput, NodeId, OwnRevision, PlannedAbsence, Revision,
+};
 
 use super::file::ReferenceState;
 
@@ -21,6 +23,27 @@ pub(super) struct HistoryState {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     successors: BTreeMap<String, u64>,
     has_protected_change: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    equal_inputs: Vec<EqualInputState>,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+struct EqualInputState {
+    nodes: [String; 2],
+    name: String,
+}
+
+impl EqualInputState {
+    fn encode(EqualInput { nodes: pair, name }: &EqualInput, nodes: &[String]) -> Option<Self> {
+        let [first, second] = pair.map(|node| nodes.get(node.index()).cloned());
+        Some(Self { nodes: [first?, second?], name: name.to_string() })
+    }
+
+    fn decode(&self, nodes: &[String]) -> Option<EqualInput> {
+        let id = |name: &String| u8::try_from(nodes.iter().position(|node| node == name)?).ok();
+        let [first, second] = self.nodes.each_ref().map(id);
+        Some(EqualInput::new(NodeId(first?), NodeId(second?), self.name.as_str().into()))
+    }
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -65,6 +88,9 @@ impl HistoryState {
             absence,
             successors: successors.collect(),
             has_protected_change: history.has_protected_change,
+            equal_inputs: (history.equal_inputs.iter())
+                .filter_map(|input| EqualInputState::encode(input, nodes))
+                .collect(),
         })
     }
 
@@ -96,6 +122,11 @@ impl HistoryState {
             absence,
             successors: successors.collect(),
             has_protected_change: self.has_protected_change,
+            equal_inputs: self
+                .equal_inputs
+                .iter()
+                .filter_map(|input| input.decode(nodes))
+                .collect(),
         })
     }
 }

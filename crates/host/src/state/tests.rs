@@ -405,7 +405,9 @@ async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_rele
 
 #[tokio::test]
 async fn change_history_survives_a_restart_but_not_a_copy_to_a_different_node() {
-    use vipward_core::{Base, ChangeHistory, OwnRevision, PlannedAbsence, Revision};
+    use vipward_core::{
+        Base, ChangeHistory, EqualInput, NodeId, OwnRevision, PlannedAbsence, Revision,
+    };
 
     let [digest, contents] = [Digest([1; 32]), Digest([2; 32])];
     for absence in
@@ -415,11 +417,12 @@ async fn change_history_survives_a_restart_but_not_a_copy_to_a_different_node() 
         let reopen = |node| open_as(directory.path(), owner("web-test", node));
         let history = ChangeHistory {
             own: Some(OwnRevision { revision: Revision(u64::MAX), digest, contents }),
-            bases: vec![Base { peer: vipward_core::NodeId(1), revision: Revision(7), contents }],
+            bases: vec![Base { peer: NodeId(1), revision: Revision(7), contents }],
             current_under: whole().reference,
             absence,
-            successors: vec![(vipward_core::NodeId(1), Revision(8))],
+            successors: vec![(NodeId(1), Revision(8))],
             has_protected_change: true,
+            equal_inputs: [EqualInput::new(NodeId(1), NodeId(0), "/srv/users".into())].into(),
         };
 
         let _ =

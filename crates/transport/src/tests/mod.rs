@@ -167,6 +167,8 @@ fn heartbeat(send: u64) -> Request {
         lease_limit: None,
         expired_certificates: None,
         host_facts: vipward_core::HostFacts::default(),
+        has_unreadable_entries: false,
+        discovered_inputs: None,
         handshakes: [].into(),
         shared: Digest([7; 32]),
         reference: None,

@@ -271,6 +271,11 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                         }
                     }),
                     expired_certificates: preflight_reason.clone().map(|name| [name].into()),
+                    has_unreadable_entries: preflight_ok,
+                    discovered_inputs: preflight_reason.clone().map(|name| {
+                        let hashes = [(name, preflight_ok.then_some(u64::MAX))].into();
+                        vipward_core::DiscoveredInputs { key_id: 7, hashes }.into()
+                    }),
                     host_facts: vipward_core::HostFacts {
                         may_limit_probes: preflight_reason.is_some(),
                         has_private_configuration: preflight_reason.is_none(),

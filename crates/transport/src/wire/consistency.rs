@@ -1,10 +1,12 @@
-//! Wire format of the configuration consistency check: the reference configuration, manual overrides, and the reasons
-//! why a node with a different configuration may be elected.
+//! Wire format of the configuration consistency check: the reference configuration, discovered inputs, manual overrides,
+//! and the reasons why a node with a different configuration may be elected.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use vipward_core::{Admission, Exception, Reference};
+use vipward_core::{Admission, DiscoveredInputs, Exception, Reference};
 
-use super::{Names, WireError, bounds, digest};
+use super::{Names, WireError, bounds, digest, sanitize_text};
 
 /// The version and hash of the reference configuration, against which each node's configuration is compared.
 #[derive(Debug, Deserialize, Serialize)]
@@ -23,6 +25,27 @@ impl WireReference {
     pub(super) fn decode(self) -> Result<Reference, WireError> {
         let version = bounds::version(self.term, self.count)?;
         Ok(Reference { version, digest: digest(&self.digest)? })
+    }
+}
+
+/// The keyed hashes of a node's discovered inputs. The hash of an unreadable input is null.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct WireInputs {
+    key_id: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    hashes: BTreeMap<String, Option<u64>>,
+}
+
+impl WireInputs {
+    pub(super) fn encode(DiscoveredInputs { key_id, hashes }: &DiscoveredInputs) -> Self {
+        let hashes = hashes.iter().map(|(name, hash)| (name.to_string(), *hash));
+        Self { key_id: *key_id, hashes: hashes.collect() }
+    }
+
+    pub(super) fn decode(self) -> DiscoveredInputs {
+        let entries = self.hashes.into_iter().take(DiscoveredInputs::MAX_ENTRIES);
+        let hashes = entries.map(|(name, hash)| (sanitize_text(&name), hash));
+        DiscoveredInputs { key_id: self.key_id, hashes: hashes.collect() }
     }
 }
 

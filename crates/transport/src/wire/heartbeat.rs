@@ -14,7 +14,7 @@ use vipward_core::{
 use super::assignment::WireAssignment;
 use super::check_failure::WireFailure;
 use super::comparison::WireComparison;
-use super::consistency::{WireAdmission, WireReference};
+use super::consistency::{WireAdmission, WireInputs, WireReference};
 use super::election::WireWithdrawal;
 use super::site::{WireCertificateFiles, WireProbe};
 use super::{
@@ -88,6 +88,12 @@ pub(super) struct WireHeartbeat<'a> {
     /// The systemd unit of the sender's load balancer, if that has stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stopped_unit: Option<String>,
+    /// Whether the sender's last scan could not read an entry of its configuration.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_unreadable_entries: bool,
+    /// The files outside `consistency.files` that the sender's load balancer uses; absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    discovered_inputs: Option<WireInputs>,
     /// The digest of the settings that all nodes share, including vote-only witnesses; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
@@ -357,6 +363,8 @@ impl<'a> WireHeartbeat<'a> {
             may_limit_probes: beat.host_facts.may_limit_probes,
             has_private_configuration: beat.host_facts.has_private_configuration,
             stopped_unit: beat.host_facts.stopped_unit.as_deref().map(str::to_owned),
+            has_unreadable_entries: beat.has_unreadable_entries,
+            discovered_inputs: beat.discovered_inputs.as_deref().map(WireInputs::encode),
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
             reference: beat.reference.map(WireReference::encode),
             admissions: WireAdmission::encode_all(&beat.admissions, names)?,
@@ -420,6 +428,8 @@ impl<'a> WireHeartbeat<'a> {
                 has_private_configuration: self.has_private_configuration,
                 stopped_unit: self.stopped_unit.filter(|unit| is_plain_unit(unit)).map(Into::into),
             },
+            has_unreadable_entries: self.has_unreadable_entries,
+            discovered_inputs: self.discovered_inputs.map(|inputs| inputs.decode().into()),
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
             reference: self.reference.map(WireReference::decode).transpose()?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,

@@ -278,6 +278,12 @@ impl StatusContext<'_> {
             consistent: peer.consistent,
             changed: peer.changed.map(|side| side.as_str().to_owned()),
             advice: peer.drift_advice.as_deref().map(str::to_owned),
+            unequal_inputs: (peer.unequal_inputs.iter())
+                .map(|(name, state)| super::UnequalInputDocument {
+                    name: name.to_string(),
+                    state: state.as_str().to_owned(),
+                })
+                .collect(),
             own_failure: peer.own_failure.as_deref().map(str::to_owned),
             weakened: peer.is_weakened,
             failing: peer.failing.as_deref().map(str::to_owned),

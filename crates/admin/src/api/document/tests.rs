@@ -94,6 +94,7 @@ pub(in crate::api) fn status() -> Status {
                 failing: Some("nginx (status 503)".into()),
                 is_weakened: false,
                 host_facts: vipward_core::HostFacts::default(),
+                unequal_inputs: Vec::new(),
                 preflight_ok: Some(false),
                 preflight_reason: Some("no credentials".into()),
                 alarms: vec![vipward_core::AlarmSummary {
@@ -119,6 +120,7 @@ pub(in crate::api) fn status() -> Status {
                 failing: None,
                 is_weakened: false,
                 host_facts: vipward_core::HostFacts::default(),
+                unequal_inputs: Vec::new(),
                 preflight_ok: None,
                 preflight_reason: None,
                 alarms: Vec::new(),
@@ -265,11 +267,11 @@ fn the_status_document_has_the_documented_format() {
         "peers":[
             {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,"changed":null,"advice":null,
                 "failing":"nginx (status 503)","weakened":false,"preflight_ok":false,"preflight_reason":"no credentials",
-                "alarms":[{"name":"preflight","severity":"ticket","since":"2026-01-01T00:59:00.000Z"}],"one_way":null,"own_failure":null,"links":[
+                "alarms":[{"name":"preflight","severity":"ticket","since":"2026-01-01T00:59:00.000Z"}],"one_way":null,"own_failure":null,"unequal_inputs":[],"links":[
                 {"address":"10.0.1.11:7400","up":true,"rtt_us":310,"last_heard_ms":90},
                 {"address":"10.0.9.11:7400","up":false,"rtt_us":null,"last_heard_ms":null}]},
             {"name":"witness","role":"witness","standing":null,"digest":null,"consistent":null,"changed":null,"advice":null,
-                "failing":null,"weakened":false,"preflight_ok":null,"preflight_reason":null,"alarms":[],"one_way":null,"own_failure":null,"links":[
+                "failing":null,"weakened":false,"preflight_ok":null,"preflight_reason":null,"alarms":[],"one_way":null,"own_failure":null,"unequal_inputs":[],"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],
         "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","fatal":false,"comparative":false,"passed_ms_ago":null,"runs":true,"certificate_expires":null}],"failing":null,

@@ -26,6 +26,7 @@ impl Shared {
     /// Updates this node's knowledge of the master's configuration. A node `has_clients` while it serves any group.
     pub(crate) fn follow_master(&mut self, first: Option<FirstGroup>, has_clients: bool) {
         self.consistency.first_master = first.and_then(|first| first.master);
+        self.record_equal_inputs();
         if self.is_witness() {
             return;
         }

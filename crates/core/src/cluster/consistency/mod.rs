@@ -35,12 +35,14 @@
 //!
 //! `class` has the decision, and `facts` gathers its input. `master`, `changes` and `absence` record the evidence.
 //! `peers` interprets the classes that other nodes report. `node/standing.rs` turns the class into an eligibility state.
+//! `inputs` compares the discovered files outside `consistency.files`, which affect no class.
 
 mod absence;
 mod admissions;
 mod changes;
 mod class;
 mod facts;
+mod inputs;
 mod master;
 mod peers;
 mod state;

@@ -64,10 +64,11 @@ impl Shared {
     /// Whether a planned move from `master` to `successor` would change what clients get. Until there is a reference
     /// configuration, the two nodes must have equal digests.
     pub(crate) fn has_drifted_from(&self, successor: NodeId, master: NodeId) -> bool {
-        match self.consistency.reference {
+        let has_different_files = match self.consistency.reference {
             Some(_) => !self.is_node_in_sync(successor),
             None => self.digest_of(master).is_some_and(|it| Some(it) != self.digest_of(successor)),
-        }
+        };
+        has_different_files || self.has_drifted_input(successor, master)
     }
 
     /// Whether the last heartbeat of `peer`, however old, shows that it could be elected with different files than this
@@ -80,6 +81,15 @@ impl Shared {
 
         let is_excluded = matches!(beat.standing, Standing::Quarantined | Standing::Maintenance);
         !is_excluded && (contents != self.contents() || !self.reports_in_sync(beat))
+    }
+
+    /// Whether the last scan of this node, or of a reachable peer, could not read an entry.
+    pub(crate) fn has_unreadable_entries(&self, node: NodeId) -> bool {
+        if node != self.config.me {
+            return self.live_beat(node).is_some_and(|beat| beat.has_unreadable_entries);
+        }
+        let scan = self.consistency.last_scan.as_ref().filter(|_| self.config.scanned);
+        scan.is_some_and(|scan| !scan.problems.is_empty())
     }
 
     /// Whether a peer runs release 0.2.0 or earlier, which only compares digests with the reference configuration.

@@ -1,5 +1,6 @@
 //! What a node remembers for the consistency check, and for its return to service.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_faults::fault;
@@ -7,6 +8,7 @@ use vipward_faults::fault;
 use super::admissions::PendingAdmission;
 use crate::cluster::commands::ReplyTarget;
 use crate::protocol::command::Refusal;
+use crate::protocol::discovered_inputs::DiscoveredInputs;
 use crate::protocol::history::ChangeHistory;
 use crate::protocol::input::{ConfigScan, Differences, PersistentState};
 use crate::protocol::reference::{Admission, InService, Loads, Reference, ReferenceVersion};
@@ -27,6 +29,8 @@ pub(crate) enum Absence {
 pub(crate) struct Consistency {
     /// The result of the last configuration scan.
     pub(crate) last_scan: Option<ConfigScan>,
+    /// This node's discovered inputs; `None` while they are unknown.
+    pub(crate) discovered_inputs: Option<Arc<DiscoveredInputs>>,
     /// The newest known reference configuration, which every load balancer's configuration is compared with.
     pub(crate) reference: Option<Reference>,
     /// The last known digest of the master's configuration files on disk, with the version of its reference
@@ -102,7 +106,7 @@ pub(crate) struct Pull {
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct FailedPull {
     /// Why the configuration repair failed, in one sentence.
-    pub(crate) what: std::sync::Arc<str>,
+    pub(crate) what: Arc<str>,
     pub(crate) at: Timestamp,
     /// The number of consecutive failed repairs during which `digests` stayed the same.
     pub(crate) times: u32,
@@ -128,6 +132,7 @@ impl Consistency {
         let reference = disk.reference;
         Self {
             last_scan: None,
+            discovered_inputs: None,
             reference,
             master_contents: disk.master_contents,
             first_master: None,

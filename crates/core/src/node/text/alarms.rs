@@ -249,7 +249,9 @@ impl Node {
 
     /// Names the configuration from which `node` has drifted.
     pub(super) fn drift_baseline(&self, node: NodeId) -> &'static str {
-        match self.shared.class_of(node) == Some(ConfigClass::Lagging) {
+        match self.shared.class_of(node).is_some_and(ConfigClass::is_current)
+            && self.shared.config.is_balancer(node)
+        {
             true => "the master's files",
             false => "the reference",
         }

@@ -1,10 +1,22 @@
 //! Advice about a node whose configuration differs from the master's.
 
+use std::sync::Arc;
+
 use super::remedy::Remedy;
 use crate::node::Node;
 use crate::protocol::history::ChangedSide;
 use crate::protocol::remedy::Action;
 use crate::protocol::types::NodeId;
+
+const MAX_NAMED_INPUTS: usize = 3;
+
+/// Names the first few discovered inputs; `None` if there are none.
+pub(super) fn input_list(names: &[Arc<str>]) -> Option<String> {
+    let (named, others) = names.split_at(names.len().min(MAX_NAMED_INPUTS));
+    let more =
+        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    (!named.is_empty()).then(|| named.join(", ") + &more)
+}
 
 impl Node {
     /// The remedy for a load balancer that is known not to be in sync.
@@ -12,12 +24,31 @@ impl Node {
         let shared = &self.shared;
         let has_drifted =
             shared.config.is_balancer(node) && shared.is_consistent(node) == Some(false);
-        has_drifted.then(|| self.correction(node, self.advise("")).to_string())
+        let remedy =
+            || self.inputs_remedy(node).unwrap_or_else(|| self.correction(node, self.advise("")));
+        has_drifted.then(|| remedy().to_string())
     }
 
-    /// The remedy for a node's configuration drift. It begins with `vipward sync`, or with a `vipward diff` between two
-    /// different nodes.
+    /// The remedy for a node that differs from the master only in discovered inputs, which `vipward sync` does not copy.
+    fn inputs_remedy(&self, node: NodeId) -> Option<Remedy> {
+        let shared = &self.shared;
+        let master = self.first_master().filter(|_| shared.is_node_in_sync(node))?;
+        let inputs = input_list(&shared.differing_inputs(node))?;
+
+        let (name, master) = (shared.config.name(node), shared.config.name(master));
+        Some(self.advise(format!(
+            "make {inputs} equal on {name} and {master}; if the difference is intended, add an exclusion (`!`) to \
+             `consistency.files` on every node"
+        )))
+    }
+
+    /// The remedy for a node's configuration drift. For compared files, it begins with `vipward sync`, or with a
+    /// `vipward diff` between two different nodes.
     pub(super) fn drift_remedy(&self, node: NodeId) -> Remedy {
+        if let Some(remedy) = self.inputs_remedy(node) {
+            return remedy;
+        }
+
         let shared = &self.shared;
         let is_me = node == shared.config.me;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::drift::input_list;
 use crate::election::group::Group;
 use crate::node::Node;
 use crate::protocol::response::AcceptedStatus;
@@ -20,7 +21,21 @@ impl Node {
         let mut warnings = self.response_warnings();
         warnings.extend(self.certificate_name_warnings());
         warnings.extend(self.certificate_file_warnings());
+        warnings.extend(self.unreadable_input_warnings());
         warnings.into_iter().map(Arc::from).collect()
+    }
+
+    /// Explains why the status of a node with readable `consistency.files` is unknown.
+    fn unreadable_input_warnings(&self) -> impl Iterator<Item = String> {
+        self.shared.config.members().filter_map(|node| {
+            let unreadable = self.shared.inputs_of(node)?.hashes.iter().filter(|(_, hash)| hash.is_none());
+            let inputs = input_list(&unreadable.map(|(name, _)| Arc::clone(name)).collect::<Vec<_>>())?;
+            Some(format!(
+                "the daemon on {} cannot read {inputs}, so it is unknown whether the nodes are in sync; grant access, or \
+                 add an exclusion (docs/consistency.md, Unreadable files)",
+                self.shared.config.name(node)
+            ))
+        })
     }
 
     fn response_warnings(&self) -> Vec<String> {
