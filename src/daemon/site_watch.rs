@@ -84,9 +84,6 @@ pub(super) async fn watch(
 
         warnings.extend(discover(&config, me, &handler).await);
         discovered.notify_one();
-        warnings.extend(handler.consistency.snapshot().and_then(|scan| {
-            site::transmitted_files_warning(&scan.manifest, config.consistency.applied.as_ref())
-        }));
         let checks = match handler.reasons.balancer() {
             Some(balancer) => site::fit::review_checks(&config, me, &balancer.listeners).await,
             None => Vec::new(),

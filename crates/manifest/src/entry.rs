@@ -100,13 +100,7 @@ impl FileFacts {
     /// Whether some users cannot read the file.
     #[must_use]
     pub fn is_private(&self) -> bool {
-        self.is_restricted || self.is_private_below_root()
-    }
-
-    /// Like [`Self::is_private`], but considers only the directories that are compared.
-    #[must_use]
-    pub fn is_private_below_root(&self) -> bool {
-        self.mode & OTHERS_READ == 0 || self.relies_on_directory
+        self.is_restricted || self.mode & OTHERS_READ == 0 || self.relies_on_directory
     }
 }
 

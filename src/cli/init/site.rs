@@ -35,20 +35,18 @@ pub(super) fn examine(
 ) -> Result<Examination, Failure> {
     let settings = Settings::new(config, *me);
     let will_run_as_root = pull_drop_in::missing(config, Some(*me)).is_some();
-    let (manifest, private) = if will_run_as_root || settings.wanted.files.is_empty() {
-        (settings.scan_files().unwrap_or_default(), Vec::new())
+    let private = if will_run_as_root || settings.wanted.files.is_empty() {
+        Vec::new()
     } else {
         let manifest =
             ServiceUnit::read().with(granted).scan(&settings).map_err(Failure::Failed)?;
-        let private = unreadable_private_files(&settings, &manifest)?;
-        (manifest, private)
+        unreadable_private_files(&settings, &manifest)?
     };
 
     let found = Discovery::run();
     let balancer = site::monitored(config, *me, &found);
 
     let mut warnings = Vec::from_iter(fit::access_warning(&private));
-    warnings.extend(site::transmitted_files_warning(&manifest, settings.wanted.applied.as_ref()));
     warnings.extend(
         balancer.into_iter().flat_map(|it| site::gaps(config, *me, it)).map(|it| it.message),
     );

@@ -20,7 +20,7 @@ use crate::site::service_unit::{
     unlisted_certificates_warning,
 };
 use crate::site::text::MAX_NAMED_FILES;
-use crate::site::{container, file_list, transmitted_files_warning};
+use crate::site::{container, file_list};
 
 /// The capacity of `consistency.files`, of which `lvs.file` may need one.
 const MAX_PATTERNS: usize = 63;
@@ -106,7 +106,6 @@ impl Subject<'_> {
             self.warn(&format!("the service's access to the files was not tested: {why}"));
             Manifest::default()
         });
-        self.warnings.extend(transmitted_files_warning(&manifest, files.applied.as_ref()));
 
         let known = self.balancer.map(|it| &it.files).filter(|it| !it.parsed.is_empty());
         let real: Vec<PathBuf> =

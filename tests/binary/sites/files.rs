@@ -47,31 +47,6 @@ fn init_names_the_limits_that_a_site_exceeds() {
 }
 
 #[test]
-fn init_and_status_name_a_private_file_until_it_is_only_hashed() {
-    on_node(|node| {
-        // The service can read this file through its group, and nginx does not use it.
-        node.start_nginx("server { listen 80; return 200; }");
-        node.shell("install -m 640 -g 4711 /dev/null ROOT/conf/token");
-        let warning = "are transmitted between the nodes by `diff` and repairs: ROOT/conf/token;";
-
-        let (output, file) = node.init(LAN);
-        node.assert_has(
-            &output,
-            &[warning, "add \"ROOT/conf/token\" to `consistency.digest_only`"],
-        );
-        assert!(!file.contains("token"), "`sync` must still copy the file:\n{file}");
-
-        node.write("later.conf", "");
-        node.start_nginx("server { listen 80; return 200; } include ROOT/later.conf;");
-        for (keys, is_named) in [("", true), ("digest_only = ['ROOT/conf/token']\n", false)] {
-            node.configure(&format!("{file}{keys}"));
-            let status = node.wait_for_status("later.conf");
-            assert_eq!(status.contains("conf/token"), is_named, "{status}");
-        }
-    });
-}
-
-#[test]
 fn init_excludes_a_link_to_a_directory_but_not_the_files_below_it() {
     on_node(|node| {
         node.write("releases/1/site.conf", "server { listen 81; return 200; }");
