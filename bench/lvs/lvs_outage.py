@@ -183,7 +183,15 @@ def main() -> int:
         return 0
 
     logs = fresh(REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target") / "test-logs/lvs-outage")
-    guest = [str(REPOSITORY / "tests/guest"), "run", "-r", "-m", "1536", "-t", str(RUN_LIMIT_SECONDS * options.runs)]
+    guest = [
+        str(REPOSITORY / "tests/harness/guest"),
+        "run",
+        "-r",
+        "-m",
+        "1536",
+        "-t",
+        str(RUN_LIMIT_SECONDS * options.runs),
+    ]
     environment = ["env", "PYTHONUNBUFFERED=1", "PYTHONDONTWRITEBYTECODE=1", f"VIPWARD={os.environ['VIPWARD']}"]
     command = [*guest, *environment, sys.executable, __file__, "--in-guest", *sys.argv[1:]]
     if subprocess.run(command, cwd=logs, stdout=sys.stderr, check=False).returncode:

@@ -207,7 +207,7 @@ def routes(account, table):
 
 @contextlib.contextmanager
 def dynamodb():
-    """The moto that tests/stores installs. LocalStack's DynamoDB requires a download."""
+    """The moto that tests/arbiter/run installs. LocalStack's DynamoDB requires a download."""
     command = [CACHE / "moto/venv/bin/moto_server", "--host", GATEWAY, "--port", "5000"]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as server:
         try:

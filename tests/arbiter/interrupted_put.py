@@ -1,6 +1,6 @@
 """Checks that a client which disconnects during PutObject leaves the old or the new object in LocalStack.
 
-python3 tests/interrupted_put.py PORT
+python3 tests/arbiter/interrupted_put.py PORT
 """
 
 import socket

@@ -139,7 +139,7 @@ fn check_reports_an_arbiter_without_write_permission() {
 /// Starts a pair without AWS, kills its master, and asserts that the standby takes over with the store's vote.
 fn assert_failover_outside_aws(store: Option<SocketAddr>) {
     let plan = outside_aws(store);
-    // The keys that `tests/stores` gives to MinIO.
+    // The keys that `tests/arbiter/run` gives to MinIO.
     credentials::write_key(&plan, "test", "test-secret");
     let cloud = plan.start_cloud();
     let first = credentials::start_node(&plan, 0);
@@ -171,7 +171,7 @@ fn a_pair_outside_aws_fails_over_without_a_region() {
 #[test]
 #[ignore = "needs a server: tests/run arbiter"]
 fn a_pair_fails_over_with_minio() {
-    let store = std::env::var("VIPWARD_MINIO").expect("VIPWARD_MINIO is set by tests/stores");
+    let store = std::env::var("VIPWARD_MINIO").expect("VIPWARD_MINIO is set by tests/arbiter/run");
     assert_failover_outside_aws(Some(store.parse().unwrap()));
 }
 

@@ -193,7 +193,7 @@ fn the_vip_moves_with_localstack() {
     if has_curl() {
         let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/localstack/demo"));
         script.env("VIPWARD", env!("CARGO_BIN_EXE_vipward"));
-        script.arg(std::env::var("VIPWARD_LOCALSTACK_PORT").expect("tests/stores sets this"));
+        script.arg(std::env::var("VIPWARD_LOCALSTACK_PORT").expect("tests/arbiter/run sets this"));
         let demo = Demo::start(script);
         switch_over_and_kill(&demo);
         demo.stop_and_assert_clean(Signal::TERM);

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests the parts of load balancer discovery that depend on systemd, Podman or Docker. Requires root.
 
-Usage: tests/discovery.py PROGRAM [CASE...]
+Usage: tests/installed/discovery.py PROGRAM [CASE...]
 """
 
 import sys
@@ -10,13 +10,14 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-import composed
-import containerized
-from harness.catalogue import docker, image, podman
-from harness.catalogue.sites import Feature, Nginx
-from harness.runner import is_left_to_ci, isolated, judged, summarize
-from harness.site import Machine, build_router
-from harness.waiting import require, wait
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+import composed  # noqa: E402
+import containerized  # noqa: E402
+from harness.catalogue import docker, image, podman  # noqa: E402
+from harness.catalogue.sites import Feature, Nginx  # noqa: E402
+from harness.runner import is_left_to_ci, isolated, judged, summarize  # noqa: E402
+from harness.site import Machine, build_router  # noqa: E402
+from harness.waiting import require, wait  # noqa: E402
 
 SITE = Nginx(Feature.TLS | Feature.OUTSIDE_INCLUDE)
 

@@ -3,7 +3,8 @@
 
     tests/installed/role_lvs.py    requires root and ansible-playbook; VIPWARD names the binary (target/debug/vipward)
 
-Ansible is slow in tests/guest, so only one test uses its real ip_vs. The others run in namespaces, with a mock module.
+Ansible is slow in tests/harness/guest, so only one test uses its real ip_vs. The others run in namespaces, with a mock
+module.
 Each test continues from the previous one. The last line is "N passed, N failed, 0 skipped".
 """
 
@@ -205,7 +206,7 @@ def mock_kernel() -> None:
 
 
 def run_tests(program: str) -> int:
-    guest = execute(REPOSITORY / "tests/guest", "run", sys.executable, "-B", __file__, "--in-guest", program)
+    guest = execute(REPOSITORY / "tests/harness/guest", "run", sys.executable, "-B", __file__, "--in-guest", program)
     fault = f"exit status {guest.returncode}:\n{guest.stdout}" if guest.returncode else ""
     judged("a real kernel loads ip_vs and accepts the settings", fault)
 
@@ -230,7 +231,7 @@ def main() -> int:
             return run_tests(program)
         case []:
             binary = Path(os.environ.get("VIPWARD", TARGET / "debug/vipward")).resolve()
-            run(REPOSITORY / "tests/guest", "--prepare")
+            run(REPOSITORY / "tests/harness/guest", "--prepare")
             done = isolated(__file__, "--isolated", binary, seconds=1200)
             print(done.stdout, end="")
             return done.returncode

@@ -1,4 +1,6 @@
-"""Starts the machines of the `two-tier` example in tests/guest, and requests its Elastic IP. package/test runs it.
+"""Starts the machines of the `two-tier` example in tests/harness/guest, and requests its Elastic IP.
+
+package/test runs it.
 
     two_tier.py PROGRAM RENDERED MACHINES
 

@@ -239,7 +239,7 @@ def redis_returns(world, program):
 
 def start_guest():
     """What needs a kernel with conntrack has one of its own, and runs meanwhile."""
-    command = [REPOSITORY / "tests/guest", "run", "-t", "400", sys.executable, "-BS", "tests/recipes/directors.py"]
+    command = [REPOSITORY / "tests/harness/guest", "run", "-t", "400", sys.executable, "-BS", "tests/recipes/directors.py"]
     return subprocess.Popen(command, cwd=REPOSITORY, stdout=subprocess.PIPE, text=True)
 
 

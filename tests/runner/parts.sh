@@ -107,11 +107,11 @@ install_prerequisites() {
     for part in "${parts[@]}"; do
         case $part in
         lab | terraform | lvs | keepalived | alibaba) "tests/$part/run" --prepare ;;
-        docs) tests/alerts --prepare ;;
+        docs) tests/docs/alerts --prepare ;;
         package-build) need_package_tools && package/test --prepare ;;
         chaos) need_package_tools && tests/chaos/run --prepare ;;
         acceptance | aws-script) need_acceptance_tools && tests/acceptance/run --prepare ;;
-        arbiter) tests/stores --prepare ;;
+        arbiter) tests/arbiter/run --prepare ;;
         sessions) tests/recipes/run --prepare ;;
         esac || { echo "   FAILED: the preparation of $part"; code=1; }
     done
@@ -295,9 +295,9 @@ part_binary() {
 # The demo's lease is 300 ms, and the other tests judge a duration, so nothing else runs beside them.
 part_binary-alone() { count cargo_test --test binary -- demo _in_time; }
 
-part_fuzz() { count tests/fuzz 4000; }
+part_fuzz() { count tests/fuzz/run 4000; }
 
-part_fuzz-all() { count tests/fuzz; }
+part_fuzz-all() { count tests/fuzz/run; }
 
 part_histories() {
     count python3 -B -m unittest discover -s tests/lab
@@ -308,8 +308,8 @@ part_histories() {
 
 part_docs() {
     build_program
-    count tests/docs
-    suite tests/alerts
+    count tests/docs/run
+    suite tests/docs/alerts
 }
 
 part_terraform() {
@@ -383,7 +383,7 @@ part_short-cases() {
     prepared package/test || return 0
     count python3 tests/sync haproxy --first 4 # The release check repeats these, because its other cases build on them.
     count tests/installed/consistency.py "$ci_habit"
-    count tests/discovery.py "$VIPWARD" "$ci_discovery"
+    count tests/installed/discovery.py "$VIPWARD" "$ci_discovery"
     count tests/installed/busy_site.py "$ci_busy_site"
     count tests/installed/sensitive_sites.py "$ci_sensitive_site"
 }
@@ -401,7 +401,7 @@ part_habits() {
     except "$ci_habit" -- count tests/installed/consistency.py
     count tests/installed/upkeep.py
     build_program
-    except "$ci_discovery" -- count tests/discovery.py "$VIPWARD"
+    except "$ci_discovery" -- count tests/installed/discovery.py "$VIPWARD"
 }
 
 part_busy-site() {
@@ -470,7 +470,7 @@ part_acceptance() { acceptance; }
 part_aws-script() { acceptance the_script_prepares_a_live_site; }
 
 part_live-site() {
-    prepared tests/stores || return 0
+    prepared tests/arbiter/run || return 0
     acceptance --live-site
 }
 
@@ -480,7 +480,7 @@ part_terraform-rollout() { acceptance --rollout; }
 
 part_terraform-upgrade() { suite tests/terraform/upgrade.py; }
 
-part_arbiter() { suite tests/stores; }
+part_arbiter() { suite tests/arbiter/run; }
 
 part_lab() { suite tests/lab/run --at-once "$labs" --alone skip; }
 
@@ -520,7 +520,7 @@ part_sessions() {
 
 # --- the release checks ---------------------------------------------------------------------
 
-part_mutations() { count tests/mutations; }
+part_mutations() { count tests/mutations/run; }
 
 part_lab-mutations() {
     prepared tests/lab/run || return 0
@@ -556,7 +556,7 @@ part_upgrade() {
     fi
 }
 
-# --- the searches for new faults, which no gate includes ------------------------------------
+# --- the searches for new faults, which run only if they are named --------------------------
 
 # Prints the first seed of a search.
 fresh_seed() {

@@ -48,7 +48,7 @@ class Summary(unittest.TestCase):
         )
 
     def test_surviving_mutation_fails(self) -> None:
-        self.assertEqual(counts("caught 99 of 101\n@exit 1 tests/mutations"), (99, 2, 0))
+        self.assertEqual(counts("caught 99 of 101\n@exit 1 tests/mutations/run"), (99, 2, 0))
 
     def test_unittest_results(self) -> None:
         self.assertEqual(counts("Ran 9 tests in 1s\nFAILED (failures=1, errors=2, skipped=1)"), (5, 3, 1))

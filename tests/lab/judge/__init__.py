@@ -5,12 +5,12 @@ client's view, the cloud's record with the holders, what the lab did (faults, pr
 
     judge(directory) -> Verdict        python3 -m judge DIRECTORY...
 
-Judged are I1 (one actor), I2 (fenced), I3 (convergence), I4 (monotonic terms), I5 (gate), I6 (stability), I7 (bounded), I8 (explained),
+Judged are I1 (one actor), I2 (fenced), I3 (convergence), I4 (monotonic terms), I5 (consistency), I6 (stability), I7 (bounded), I8 (explained),
 I12 (one group), and `input`: a recording that cannot be judged.
 """
 from pathlib import Path
 
-from . import assigned, bounded, convergence, explained, fenced, gate, monotonic, one_actor, stability
+from . import assigned, bounded, consistency, convergence, explained, fenced, monotonic, one_actor, stability
 from .calls import match_calls
 from .recording import Recording
 from .scenario import Unusable
@@ -18,7 +18,7 @@ from .verdict import Finding, Verdict
 
 __all__ = ["Finding", "Verdict", "judge"]
 
-INVARIANTS = (one_actor, assigned, fenced, convergence, monotonic, gate, stability, bounded, explained)
+INVARIANTS = (one_actor, assigned, fenced, convergence, monotonic, consistency, stability, bounded, explained)
 
 
 def judge(directory):

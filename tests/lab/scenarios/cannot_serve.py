@@ -5,7 +5,7 @@ import subprocess
 from lab import demand, wait_until
 from records import now
 from scenarios import scenario
-from scenarios.gate import alarm, leads_with_its_files
+from scenarios.consistency import alarm, leads_with_its_files
 
 # The lab keeps Nginx's pid file and log in /etc/nginx/run, and each node answers with its own name.
 INSTALL_GUIDE = {

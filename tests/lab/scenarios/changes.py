@@ -6,7 +6,7 @@ from configuration import ARBITER
 from lab import LINK_PORT, demand, wait_until
 from records import now
 from scenarios import scenario
-from scenarios.gate_repair import Sniffed
+from scenarios.consistency_repair import Sniffed
 from scenarios.planned import restarts
 from scenarios.voters import undisturbed
 from topology import link_address, run

@@ -2,7 +2,7 @@
 from lab import demand, hold_for, wait_until
 from records import now
 from scenarios import scenario
-from scenarios.gate import GATE, NEW, OLD, SITE, admits, alarm, becomes, cleared, nobody_leads, stations
+from scenarios.consistency import GATE, NEW, OLD, SITE, admits, alarm, becomes, cleared, nobody_leads, stations
 
 OTHER = "keepalive_timeout 75s;"
 

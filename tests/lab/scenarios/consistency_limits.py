@@ -12,7 +12,7 @@ from liar import LIES
 from punctuality import Punctual
 from records import now
 from scenarios import scenario
-from scenarios.gate import (
+from scenarios.consistency import (
     AWAY_SECONDS, GATE, NEW, OLD, alarm, becomes, cleared, died_and_replaced, leads_with_its_files, nothing_lost, stations, went_through_probation,
 )  # fmt: skip
 from topology import nft

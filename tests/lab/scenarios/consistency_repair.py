@@ -12,7 +12,7 @@ from configuration import GATE_TIMING, PULL
 from lab import demand, hold_for, wait_until
 from records import now
 from scenarios import scenario
-from scenarios.gate import (
+from scenarios.consistency import (
     NEW, OLD, alarm, becomes, cleared, died_and_replaced, leads_with_its_files, nothing_lost, stations, switches, went_through_probation,
 )  # fmt: skip
 

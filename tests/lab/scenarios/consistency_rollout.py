@@ -3,7 +3,7 @@ from configuration import FATAL_NGINX
 from lab import QUIET_SECONDS, demand, hold_for, wait_until
 from records import now
 from scenarios import scenario
-from scenarios.gate import (
+from scenarios.consistency import (
     AWAY_SECONDS, GATE, NEW, OLD, SITE, alarm, becomes, cleared, leads_with_its_files, nothing_lost, refused, stations, switches, votes_by_exception,
     went_through_probation,
 )  # fmt: skip

@@ -6,14 +6,14 @@ from pathlib import Path
 
 from lab import demand
 from records import now
-from scenarios import gate, scenario
+from scenarios import consistency, scenario
 from scenarios.addresses import PREVIOUS, replace_program
-from scenarios.gate_rollout import quarantined
+from scenarios.consistency_rollout import quarantined
 
 
 def start_as(node, program):
     """Keeps the daemon stopped for longer than `restart_grace`, so that the node must pass the check again."""
-    time.sleep(gate.AWAY_SECONDS)
+    time.sleep(consistency.AWAY_SECONDS)
     node.daemon.command[0] = program
     node.start()
 
@@ -24,9 +24,9 @@ def deploy(lab, old_text, new_text):
         node.files.edit(old_text, new_text)
 
     standby.reload_nginx()
-    gate.leads_with_its_files(master)
+    consistency.leads_with_its_files(master)
     for node in (standby, master):
-        gate.cleared(node, "config-drift", "config-unapplied")
+        consistency.cleared(node, "config-drift", "config-unapplied")
 
 
 def upgrade_with_consistency_check(lab):
@@ -36,7 +36,7 @@ def upgrade_with_consistency_check(lab):
         node.daemon.command[0] = previous
     lab.start()
     since = now()
-    deploy(lab, gate.OLD, gate.NEW)
+    deploy(lab, consistency.OLD, consistency.NEW)
 
     # when the nodes are upgraded and rolled back in the documented order, then none is quarantined.
     for program in (current, previous):
@@ -50,14 +50,14 @@ def upgrade_with_consistency_check(lab):
     # When a node misses a change during its upgrade, then it is quarantined until it has loaded that change.
     master, standby = lab.healthy()
     standby.stop()
-    master.files.edit(gate.NEW, gate.OLD)
-    gate.leads_with_its_files(master)
+    master.files.edit(consistency.NEW, consistency.OLD)
+    consistency.leads_with_its_files(master)
     start_as(standby, current)
-    gate.becomes(standby, "quarantined")
+    consistency.becomes(standby, "quarantined")
 
-    standby.files.edit(gate.NEW, gate.OLD)
+    standby.files.edit(consistency.NEW, consistency.OLD)
     standby.reload_nginx()
-    gate.becomes(standby, "ready")
+    consistency.becomes(standby, "ready")
     lab.harmless_from_now()
     lab.expect(moves={"web": [2, 2]}, master={"web": master.name})
 
@@ -92,4 +92,4 @@ if PREVIOUS:
     )(sync_in_mixed_pairs)
 
     title = "from the previous release with a consistency check: only a missed change is quarantined"
-    scenario("upgrade", title, **gate.GATE)(upgrade_with_consistency_check)
+    scenario("upgrade", title, **consistency.GATE)(upgrade_with_consistency_check)

@@ -16,7 +16,7 @@ pub(crate) fn about(plan: &Plan) -> String {
     let mut word = |is: bool, word: &str| words.extend(is.then(|| word.to_owned()));
     word(plan.storage.is_some(), "arbiter");
     word(plan.changes_voters, "voters change");
-    word(plan.consistency.is_some(), "gate");
+    word(plan.consistency.is_some(), "consistency check");
     word(plan.mix.cloud.profile.write > 0, "realistic cloud");
     word(plan.mix.cloud.profile.step > 0, "two-step moves");
     word(plan.mix.lose_disk > 0, "disks lost");
@@ -48,9 +48,9 @@ pub(crate) fn plan(plan: &Plan) -> String {
          crash_detection={}, {:?} for {:?}, repairs={}, moves={}; kinds {:?}; {}",
         plan.voters(),
         plan.scenario,
-        plan.consistency
-            .as_ref()
-            .map_or("no gate".into(), |consistency| show_consistency(config, consistency)),
+        plan.consistency.as_ref().map_or("no consistency check".into(), |consistency| {
+            show_consistency(config, consistency)
+        }),
         config.timing.heartbeat_interval(),
         config.timing.lease(),
         config.call_timeout,

@@ -126,7 +126,7 @@ fn named(variable: &str) -> SocketAddr {
     address.parse().unwrap()
 }
 
-/// The keys that `tests/stores` gives to `MinIO`. The other stores accept any.
+/// The keys that `tests/arbiter/run` gives to `MinIO`. The other stores accept any.
 fn credentials() -> Credentials {
     Credentials::new("test", "test-secret", None, None, "test")
 }

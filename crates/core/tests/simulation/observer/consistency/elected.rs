@@ -292,7 +292,7 @@ impl Observer {
         }
 
         if candidacy.standing.is_eligible() && !candidacy.serves {
-            return Err("and has not passed the gate".into());
+            return Err("and has not passed the consistency check".into());
         }
         match granted.find_map(|voter| Some((voter, candidacy.better[voter]?))) {
             Some((voter, better)) => {
