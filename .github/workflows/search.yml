@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [seeds-fresh, chaos-fresh]
+        part: [simulation-fresh, chaos-fresh]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:

@@ -27,7 +27,8 @@ SHARED_DEADLINE = 20.0
 
 # EXEMPTION: `outage`, `takeover`, `hang`, `status`, `stall`. In a shared run, an outage that begins within its budget, a
 # hanging connection and a wrong status may last `SHARED_DEADLINE` longer, and `stall` requires only one bridged request
-# before the move. Reason: Other clusters delay this one. The parts `durations` and `chaos-sabotage` enforce the budgets.
+# before the move. Reason: Other clusters delay this one. The parts `chaos-durations` and `chaos-sabotage` enforce
+# the budgets.
 def overtime(plan: Plan) -> float:
     return SHARED_DEADLINE if plan.is_shared else 0.0
 

@@ -106,13 +106,11 @@ install_prerequisites() {
     local part code=0
     for part in "${parts[@]}"; do
         case $part in
-        lab | terraform | lvs | keepalived | alibaba) "tests/$part/run" --prepare ;;
+        alibaba | arbiter | keepalived | lab | lvs | recipes | terraform) "tests/$part/run" --prepare ;;
         docs) tests/docs/alerts --prepare ;;
         package-build) need_package_tools && package/test --prepare ;;
         chaos) need_package_tools && tests/chaos/run --prepare ;;
-        acceptance | aws-script) need_acceptance_tools && tests/acceptance/run --prepare ;;
-        arbiter) tests/arbiter/run --prepare ;;
-        sessions) tests/recipes/run --prepare ;;
+        acceptance | acceptance-aws-script) need_acceptance_tools && tests/acceptance/run --prepare ;;
         esac || { echo "   FAILED: the preparation of $part"; code=1; }
     done
     return "$code"
@@ -299,12 +297,13 @@ part_fuzz() { count tests/fuzz/run 4000; }
 
 part_fuzz-all() { count tests/fuzz/run; }
 
-part_histories() {
-    count python3 -B -m unittest discover -s tests/lab
-    count python3 -B -m unittest discover -s tests/runner
-    count python3 -B -m unittest discover -s tests/acceptance
-    count python3 -B -m unittest discover -s tests/chaos -t tests
-}
+part_runner() { count python3 -B -m unittest discover -s tests/runner; }
+
+part_lab-unit() { count python3 -B -m unittest discover -s tests/lab; }
+
+part_chaos-unit() { count python3 -B -m unittest discover -s tests/chaos -t tests; }
+
+part_acceptance-unit() { count python3 -B -m unittest discover -s tests/acceptance; }
 
 part_docs() {
     build_program
@@ -358,12 +357,12 @@ part_package-all() {
     count package/test --release
 }
 
-part_first-hour() {
+part_installed-first-hour() {
     prepared package/test || return 0
     count tests/installed/new_user.py elastic-ip+witness
 }
 
-part_first-hour-all() {
+part_installed-first-hour-all() {
     prepared package/test || return 0
     count tests/installed/new_user.py lan elastic-ip+arbiter secondary-ip+{witness,arbiter}
 }
@@ -378,10 +377,11 @@ chaos() {
 
 part_chaos() { chaos --at-once 2 "${ci_chaos[@]}"; }
 
-part_short-cases() {
-    suite tests/connections/run "${ci_connections[@]}"
+part_connections-short() { suite tests/connections/run "${ci_connections[@]}"; }
+
+part_installed-short() {
     prepared package/test || return 0
-    count python3 tests/sync haproxy --first 4 # The release check repeats these, because its other cases build on them.
+    build_program
     count tests/installed/consistency.py "$ci_habit"
     count tests/installed/discovery.py "$VIPWARD" "$ci_discovery"
     count tests/installed/busy_site.py "$ci_busy_site"
@@ -390,13 +390,13 @@ part_short-cases() {
 
 part_chaos-seeds() { chaos --first 675340884 --count 100; }
 
-part_debian-13() { VIPWARD_DEBIAN=trixie chaos --count 24; }
+part_chaos-debian-13() { VIPWARD_DEBIAN=trixie chaos --count 24; }
 
 part_chaos-sabotage() { chaos --sabotage; }
 
 part_chaos-differential() { chaos --differential; }
 
-part_habits() {
+part_installed-habits() {
     prepared package/test || return 0
     except "$ci_habit" -- count tests/installed/consistency.py
     count tests/installed/upkeep.py
@@ -404,7 +404,7 @@ part_habits() {
     except "$ci_discovery" -- count tests/installed/discovery.py "$VIPWARD"
 }
 
-part_busy-site() {
+part_installed-busy-site() {
     need_package_tools || { skip "the busy site" "required tools are missing (see above)"; return; }
     prepared package/test || return 0
     build_program
@@ -412,17 +412,23 @@ part_busy-site() {
     except "$ci_sensitive_site" -- count tests/installed/sensitive_sites.py
 }
 
-part_advice() {
+part_installed-advice() {
     prepared package/test || return 0
     count tests/installed/advice.py
 }
 
-part_sync() {
+# sync_cases [ARGUMENT...]
+sync_cases() {
     need_package_tools || { skip "vipward sync" "required tools are missing (see above)"; return; }
     prepared package/test || return 0
     build_program
-    count python3 tests/sync
+    count python3 tests/sync "$@"
 }
+
+part_sync() { sync_cases; }
+
+# The release check repeats these cases, because its other cases build on them.
+part_sync-short() { sync_cases haproxy --first 4; }
 
 part_procedures() {
     need_procedure_tools || { skip "the procedures" "required tools are missing (see above)"; return; }
@@ -442,7 +448,7 @@ part_terraform-recipes() {
     count tests/procedures/healing.py
 }
 
-part_rollout() {
+part_installed-rollout() {
     need ansible-playbook ansible-core openssh-client || { skip "the playbook" "Ansible is missing (see above)"; return; }
     if need ansible-lint ansible-lint; then
         check "ansible-lint" env LC_ALL=C.UTF-8 ansible-lint --offline --strict config/roles/vipward config/rollout.yml
@@ -467,16 +473,16 @@ acceptance() {
 
 part_acceptance() { acceptance; }
 
-part_aws-script() { acceptance the_script_prepares_a_live_site; }
+part_acceptance-aws-script() { acceptance the_script_prepares_a_live_site; }
 
-part_live-site() {
+part_acceptance-live-site() {
     prepared tests/arbiter/run || return 0
     acceptance --live-site
 }
 
 part_acceptance-full() { acceptance --full; }
 
-part_terraform-rollout() { acceptance --rollout; }
+part_acceptance-rollout() { acceptance --rollout; }
 
 part_terraform-upgrade() { suite tests/terraform/upgrade.py; }
 
@@ -498,9 +504,9 @@ part_lvs-nftables() { suite tests/lvs/run nftables --except "$ci_lvs_nftables"; 
 
 part_connections() { except "${ci_connections[@]}" -- suite tests/connections/run; }
 
-part_kernels() { suite tests/connections/run --guest; }
+part_connections-kernels() { suite tests/connections/run --guest; }
 
-part_arm() {
+part_package-arm() {
     need_arm_tools || { skip "the arm64 package" "required tools are missing (see above)"; return; }
     build_program
     check "package/build arm64" package/build arm64
@@ -511,7 +517,7 @@ part_keepalived() { suite tests/keepalived/run; }
 
 part_alibaba() { suite tests/alibaba/run; }
 
-part_sessions() {
+part_recipes() {
     prepared tests/recipes/run || return 0
     build_program
     count tests/recipes/run
@@ -533,24 +539,28 @@ simulate() {
     VIPWARD_FIRST=$1 VIPWARD_SEEDS=${seeds:-20000} count cargo_test --test simulation -- --nocapture
 }
 
-part_seeds() { simulate 2945287706; }
+part_simulation-seeds() { simulate 2945287706; }
 
-part_durations() {
+part_lab-durations() {
     build_shipped_program
-    suite tests/lab/run --alone skip --directory "$logs/durations"
+    suite tests/lab/run --alone skip --directory "$logs/lab-durations"
+}
+
+part_chaos-durations() {
+    build_shipped_program
     chaos --at-once 1 "${ci_chaos[@]}"
 }
 
-part_operators() { VIPWARD_DEPTH=4 count cargo_test --test rules operator_actions; }
+part_core-operators() { VIPWARD_DEPTH=4 count cargo_test --test rules operator_actions; }
 
-part_noise() { VIPWARD_WEEKS=52 count cargo_test --lib weeks_of_noise; }
+part_unit-noise() { VIPWARD_WEEKS=52 count cargo_test --lib weeks_of_noise; }
 
-part_upgrade() {
+part_lab-upgrade() {
     prepared tests/lab/run || return 0
-    ! among durations "${parts[@]}" || build_shipped_program
+    ! among lab-durations "${parts[@]}" || build_shipped_program
     if VIPWARD_PREVIOUS=${VIPWARD_PREVIOUS:-$(tests/runner/previous-release)}; then
         export VIPWARD_PREVIOUS
-        suite tests/lab/run "from the previous release" --directory "$logs/upgrade"
+        suite tests/lab/run "from the previous release" --directory "$logs/lab-upgrade"
     else
         check "building the previous release" false
     fi
@@ -565,6 +575,6 @@ fresh_seed() {
     echo "$first"
 }
 
-part_seeds-fresh() { simulate "$(fresh_seed)"; }
+part_simulation-fresh() { simulate "$(fresh_seed)"; }
 
 part_chaos-fresh() { chaos --first "$(fresh_seed)" --count 100; }

@@ -53,7 +53,7 @@ class Part:
     def line(self) -> str:
         minutes, seconds = divmod(self.seconds or 0, 60)
         counts = f"{self.passed:5} passed, {self.failed} failed, {self.skipped} skipped, {self.retries} retried"
-        return f"{self.name + ':':17}{counts} in {minutes}:{seconds:02}" + (
+        return f"{self.name + ':':26}{counts} in {minutes}:{seconds:02}" + (
             f" ({self.seeds} seeds)" if self.seeds else ""
         )
 

@@ -1,7 +1,7 @@
 """Addresses and groups that are added, moved and removed while the cluster serves.
 
 VIPWARD_CHANGES=20 tests/lab/run addresses               20 additions and removals instead of 4
-tests/run upgrade                                        the upgrade and rollback, which requires VIPWARD_PREVIOUS=PROGRAM
+tests/run lab-upgrade                                    the upgrade and rollback, which requires VIPWARD_PREVIOUS=PROGRAM
 """
 
 import dataclasses

@@ -1,4 +1,4 @@
-"""The consistency check and `sync` in a cluster of two releases. `tests/run upgrade` runs these scenarios."""
+"""The consistency check and `sync` in a cluster of two releases. `tests/run lab-upgrade` runs these scenarios."""
 
 import subprocess
 import time
