@@ -145,8 +145,7 @@ class Lab:
         wait_until(f"{to} owns its addresses", lambda: all(a["ownership"] == "owned" for a in to.group(group)["addresses"]), within)
         made = self.cloud.changes(since=since)
         demand(changes is None or len(made) == changes * len(settings.addresses), f"calls that changed something: {made}, not {changes} for each address")
-        won = [event for event in to.elections_won(since=since) if event["group"] == group]
-        demand(won, f"the journal of {to} tells of no election won")
+        won = wait_until(f"{to} logs its election", lambda: [event for event in to.elections_won(since=since) if event["group"] == group], within)
         demand(cause in (None, won[-1]["cause"]), f"the journal says {won[-1]['cause']!r}, not {cause!r}")
         self.expect(moves={**self.expected["moves"], group: [1, 1]}, master={**self.expected["master"], group: to.name})
         told = wait_until(f"{to} gives its account", lambda: self.account_of(to, group, won[-1]["term"]), within)
@@ -228,6 +227,7 @@ class Lab:
                 demand(won and won[-1].get("cause"), f"{node.name}: no election with a cause before {claim}")
         terms = [(event["group"], event["term"]) for node in balancers for event in node.elections_won()]
         demand(len(terms) == len(set(terms)), f"a term was won twice: {sorted(terms)}")
+        return True
 
     def killed_while_polling(self, call: dict[str, Any]) -> bool:
         """Whether the caller of an asynchronous step was killed before a read had shown it the step's end."""
@@ -247,7 +247,7 @@ class Lab:
 
     def settle(self):
         """What every scenario demands when its own demands are met."""
-        self.every_claim_is_explained()
+        wait_until("the event logs explain every claim", self.every_claim_is_explained)
         self.nobody_panicked()
 
     def end(self):

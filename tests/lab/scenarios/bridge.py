@@ -134,7 +134,7 @@ def restarts(lab: Lab) -> str:
         master.metric_sum("vipward_bridged_connections_total") >= bridge["connections"],
         "the metric does not count the connections",
     )
-    demand(master.journal("connections-bridged", group="web"), "the event log does not have the connections")
+    wait_until("the event log has the connections", lambda: master.journal("connections-bridged", group="web"))
     demand(not lab.cloud.changes(since=since), "a VIP has moved")
     lab.expect(moves={"web": [0, 0], "other": [0, 1]})
     return f"{bridge['connections']} connections bridged"

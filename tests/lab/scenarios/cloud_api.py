@@ -34,7 +34,8 @@ def api_down(lab):
     master.die()
     wait_until(f"{standby} is elected", lambda: standby.elections_won(since=dead))
     time.sleep(max(0, dead + DOWN_SECONDS - now()))  # It goes on trying all the while.
-    demand(journaled(standby, dead, "error") and not lab.cloud.changes(since=dead), "no call failed, so the API was not down")
+    wait_until(f"{standby} logs a failed call", lambda: journaled(standby, dead, "error"))
+    demand(not lab.cloud.changes(since=dead), "a call succeeded, so the API was not down")
     lab.cloud.up()
     up = now()
     # then the standby keeps its lease all the while, and has the address within 2 s of the API's return.

@@ -131,7 +131,8 @@ def nothing_lost(lab, since):
 
 def votes_by_exception(lab, node, since):
     """For what exceptions the node was voted for, by the others' journals."""
-    return {vote.get("exception") for other in lab for vote in other.journal("vote-granted", since=since, candidate=node.name)}
+    votes = lambda: [vote for other in lab for vote in other.journal("vote-granted", since=since, candidate=node.name)]  # noqa: E731
+    return {vote.get("exception") for vote in wait_until(f"a vote for {node} is logged", votes)}
 
 
 # --- scenarios -------------------------------------------------------------------------------------

@@ -70,6 +70,11 @@ def check_probes_on_time(lab, report, since):
     lab.timely("observer-busy" not in report["codes"], message, since, now(), min_stall_ms=20)
 
 
+def last_result(node, report):
+    """Waits until the node has logged the end of the report's drill, and returns the latest such event."""
+    return wait_until(f"{node} logs the drill's result", lambda: node.journal("drill-finished", drill=report["id"]))[-1]
+
+
 def restart(node):
     """What systemd does with a daemon that was killed."""
     while node.daemon.running():
@@ -115,7 +120,7 @@ def each(lab):
         measured = report["measured"]
         told.append(f"{fault} {measured['at_least_ms']} to {measured['at_most_ms']} ms ({measured['lost']} of {measured['due']} lost)")
         # Every node knows what came of it, and by which report.
-        finished = [node.journal("drill-finished")[-1] for node in lab]
+        finished = [last_result(node, report) for node in lab]
         demand(len({line["report"] for line in finished}) == 1 and finished[0]["verdict"] == expected[0], f"the journals say {finished}")
     return "; ".join(told)
 
@@ -216,7 +221,7 @@ def arbited(lab):
     place = ["--config", str(master.config), "--socket", str(master.socket)]
     told = subprocess.run(["ip", "netns", "exec", master.name, str(master.binary), "drill", "report", "--with", str(seen), *place], capture_output=True, text=True, check=True, env=CLEAN)
     demand("PASSED" in told.stdout and "another machine" in told.stdout, f"the report is {told.stdout}")
-    wait_until("both nodes know", lambda: all(node.journal("drill-finished")[-1]["verdict"] == "passed" for node in lab))
+    wait_until("both nodes know", lambda: all(last_result(node, report)["verdict"] == "passed" for node in lab))
     lab.healthy()
 
 

@@ -14,6 +14,7 @@ def start(lab):
     # then they agree on one master, and one call gave it the address;
     changes = lab.cloud.changes()
     demand([c["operation"] for c in changes] == ["AssociateAddress"], f"calls that changed something: {changes}")
+    wait_until(f"{master} logs its claim", master.claims)
     demand(len(master.claims()) == 1 and not standby.claims(), "the journals do not tell of one claim, by the master")
     demand(master.elections_won()[-1]["cause"] == "startup", f"cause: {master.elections_won()[-1]}")
     # and so it stays.
@@ -165,8 +166,8 @@ def nginx_stopped(lab):
     master.stop_nginx()
     # then the check says so, the master resigns at once, and the standby has the address after one call,
     account = lab.moved(to=standby, since=stopped, cause="check-failed")
-    failed = master.journal("check-changed", since=stopped)
-    demand(failed and failed[0]["state"] == "failing", f"{master}: the journal does not tell that the check failed: {failed}")
+    failed = wait_until(f"{master} logs the check's result", lambda: master.journal("check-changed", since=stopped))
+    demand(failed[0]["state"] == "failing", f"{master}: the journal does not tell that the check failed: {failed}")
     # whose claim came sooner after the check's verdict than a silent master would have been given up.
     waited_ms = (lab.cloud.changes(since=stopped)[0]["arrived"] - failed[0]["boottime"]) * 1000
     verdict = failed[0]["boottime"]

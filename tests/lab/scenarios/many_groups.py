@@ -25,6 +25,7 @@ def together(lab):
     # then the standby leads all of them, each elected once,
     account = lab.moved(to=standby, since=dead, cause="master-crashed")
     wait_until(f"{standby} leads all groups", lambda: led_by(standby) == names)
+    wait_until(f"{standby} logs all elections", lambda: len(standby.elections_won(since=dead)) >= len(names))
     won = standby.elections_won(since=dead)
     demand(sorted(event["group"] for event in won) == sorted(names), f"elections: {won}")
     # the last well before a vote that was lost would have been asked for again. On a quiet machine it is some milliseconds after the first

@@ -83,7 +83,7 @@ def isolated(lab):
     account = lab.moved(to=standby, since=since, cause="master-silent")
     # then its kernel has let go of the address before the other's had it, and its health answer says so.
     dropped = wait_until(f"{master} lets go", lambda: master.journal("kernel-changed", since=since, kernel="absent"))[0]["boottime"]
-    taken = standby.journal("kernel-changed", since=since, kernel="present")[0]["boottime"]
+    taken = wait_until(f"{standby} logs the address", lambda: standby.journal("kernel-changed", since=since, kernel="present"))[0]["boottime"]
     demand(dropped <= taken + 0.02, f"both had the address for {(dropped - taken) * 1000:.0f} ms")
     demand(not in_kernel(master) and in_kernel(standby), "only the new master's kernel has the address")
     demand(master.group()["role"] == "holding" and answer(master) == "503", f"{master.group()['role']}, {answer(master)}")

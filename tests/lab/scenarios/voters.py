@@ -46,8 +46,7 @@ def majority_lost(lab):
     wait_until(f"{master} holds", lambda: master.journal("role-changed", since=since, to="holding"))
     # then the master serves on without a lease, the standby cannot take over, and neither makes a call;
     lab.unmoved(since)
-    tried = [event for event in standby.journal("role-changed", since=since) if event["to"] == "candidate"]
-    demand(tried, f"{standby} did not even stand: what kept it from taking over was not the majority")
+    wait_until(f"{standby} starts an election, so that only the quorum stops it", lambda: standby.journal("role-changed", since=since, to="candidate"))
     # and when the majority is back, the master leads again, without a call.
     back = now()
     lab.witness.start()
