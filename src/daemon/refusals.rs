@@ -116,7 +116,6 @@ fn about(refusal: &Refusal) -> Option<Option<NodeId>> {
         | Refusal::OtherElected(_)
         | Refusal::NotClaimed(_)
         | Refusal::NoAnswer(_)
-        | Refusal::NoDriftWaiver(_)
         | Refusal::NotABalancer(_)
         | Refusal::NotScanned(_)
         | Refusal::Held(_)

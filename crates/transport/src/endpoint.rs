@@ -26,7 +26,7 @@ const PLAINTEXT_FALLBACK_PERIOD: Duration = Duration::from_secs(60);
 const MIN_VOTE_BATCH_VERSION: (u16, u16) = (1, 1);
 
 /// Only for 0.6.0 peers: their protocol version, which has neither `key_tls.rs` nor `silent.rs`.
-const PREVIOUS_VERSION: (u16, u16) = (1, 1);
+pub(super) const PREVIOUS_VERSION: (u16, u16) = (1, 1);
 
 /// State shared by the links, the server and the `Transport` handle.
 #[derive(Debug)]
@@ -67,6 +67,8 @@ struct Peer {
     requester: Option<(BootId, (u16, u16))>,
     /// Only for 0.6.0 peers: the last process that the core has been told has no silent connections.
     reported_without_silent: Option<BootId>,
+    /// Only for 0.6.0 peers: the last process that has announced their protocol, but runs an older release.
+    outdated: Option<BootId>,
     /// The number of open, authenticated connections in both directions.
     open: u16,
     /// Whether the last change of `open` still has to be reported, because the core's queue was full.
@@ -213,6 +215,19 @@ impl Endpoint {
     pub(super) fn supports_vote_batches(&self, peer: NodeId) -> bool {
         let version = self.requester(peer).map(|(_, version)| version);
         version.is_some_and(|version| version.min(self.version) >= MIN_VOTE_BATCH_VERSION)
+    }
+
+    /// Only for 0.6.0 peers: records that the process `boot` runs an older release.
+    pub(super) fn note_outdated(&self, peer: NodeId, boot: BootId) {
+        if let Some(state) = self.peers.get(peer.index()) {
+            lock(state).outdated = Some(boot);
+        }
+    }
+
+    /// Only for 0.6.0 peers: whether the process `boot` runs an older release, so that the core must get none of its
+    /// messages.
+    pub(super) fn is_outdated(&self, peer: NodeId, boot: BootId) -> bool {
+        self.peers.get(peer.index()).is_some_and(|state| lock(state).outdated == Some(boot))
     }
 
     /// Only for 0.6.0 peers: whether this node uses their protocol with a peer that announces `version`.

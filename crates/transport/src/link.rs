@@ -494,6 +494,9 @@ impl Link {
     /// Records the peer's boot ID from an authenticated response, and reports it to the core.
     pub(super) fn learn_boot(&self, boot: BootId) {
         self.endpoint.set_peer_boot(self.peer, boot);
+        if self.endpoint.is_outdated(self.peer, boot) {
+            return;
+        }
         self.endpoint.send_input(Input::BootAnswered {
             peer: self.peer,
             boot,
@@ -570,6 +573,9 @@ impl Link {
     }
 
     fn deliver_answer(&self, boot: BootId, answer: Answer) {
+        if self.endpoint.is_outdated(self.peer, boot) {
+            return;
+        }
         self.endpoint.send_input(Input::Answer {
             from: self.peer,
             boot,

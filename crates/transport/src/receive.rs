@@ -19,10 +19,10 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::{Instant, timeout};
-use vipward_core::{Answer, Input, NodeId, Request as CoreRequest, RequestId};
+use vipward_core::{Answer, Input, Mismatch, NodeId, Request as CoreRequest, RequestId};
 
 use super::auth::{Mac, SignedFields};
-use super::endpoint::lock;
+use super::endpoint::{PREVIOUS_VERSION, lock};
 use super::exchange::{MAX_BODY_BYTES, read_body, rejection_body};
 use super::header::{self, Envelope};
 use super::queries::{QUERY_TIMEOUT, SignedResponse};
@@ -31,6 +31,10 @@ use super::silent;
 use super::stats::Rejection;
 use super::tls::Encryption;
 use super::wire::{self, Names, PeerQuery, QueryRefusal, RequestKind};
+
+/// The log's reason for rejecting a peer that is too old.
+const OUTDATED: &str =
+    "runs a release older than 0.6.0: upgrade to 0.6.0 first (docs/upgrading.md)";
 
 /// An HTTP response with a buffered or streamed body.
 pub(super) type Reply = Response<Either<Full<Bytes>, UnsyncBoxBody<Bytes, Infallible>>>;
@@ -103,6 +107,7 @@ impl Server {
             return self.reject(reason, status_of(reason));
         }
         match route {
+            // Only for 0.6.0 peers: until they know this node's version, they send vote requests singly.
             Route::Core(RequestKind::Vote) if wire::is_batch(&authenticated.body) => {
                 self.handle_vote_batch(&authenticated)
             }
@@ -135,7 +140,8 @@ impl Server {
                 "uses protocol version {peer_major}.{peer_minor}, but this node uses {major}.{minor}: upgrade one minor \
                  version at a time"
             );
-            self.log_rejection(incoming, &what);
+            let is_outdated = envelope.version < PREVIOUS_VERSION;
+            self.log_rejection(incoming, if is_outdated { OUTDATED } else { &what });
             return Err(Rejection::Version);
         }
         if envelope.cluster != self.endpoint.cluster {
@@ -177,7 +183,8 @@ impl Server {
         Ok(AuthenticatedRequest { from, is_link_check, envelope, mac, body })
     }
 
-    /// Rejects a replayed sequence number. Otherwise, attributes the connection to the peer and extends its deadline.
+    /// Rejects a replayed sequence number, or an outdated peer. Otherwise, attributes the connection to the peer and
+    /// extends its deadline.
     fn accept_request(
         &self,
         incoming: &IncomingConnection,
@@ -192,6 +199,7 @@ impl Server {
         if !lock(windows).accept(envelope.boot, envelope.link, envelope.sequence) {
             return Err(Rejection::Replay);
         }
+        self.check_release(incoming, route, authenticated)?;
 
         self.endpoint.note_request(*from, envelope.boot, envelope.version);
         let timeouts = self.endpoint.timeouts();
@@ -207,6 +215,31 @@ impl Server {
         } else {
             Err(Rejection::Malformed)
         }
+    }
+
+    /// Only for 0.6.0 peers: rejects the older releases that announce the same protocol version. Only a heartbeat reveals
+    /// such a release, and all later messages of that process are rejected too.
+    fn check_release(
+        &self,
+        incoming: &IncomingConnection,
+        route: Route,
+        authenticated: &AuthenticatedRequest,
+    ) -> Result<(), Rejection> {
+        let AuthenticatedRequest { from, envelope, body, .. } = authenticated;
+        if envelope.version > PREVIOUS_VERSION {
+            return Ok(());
+        }
+
+        if matches!(route, Route::Core(RequestKind::Heartbeat)) && wire::is_outdated(body) {
+            self.endpoint.note_outdated(*from, envelope.boot);
+        }
+        if !self.endpoint.is_outdated(*from, envelope.boot) {
+            return Ok(());
+        }
+
+        self.log_rejection(incoming, OUTDATED);
+        self.endpoint.send_input(Input::Refused { peer: *from, differs: Mismatch::Outdated });
+        Err(Rejection::Version)
     }
 
     /// Passes a peer's request to the core (the election state machine) and waits for its answer.
@@ -308,6 +341,7 @@ impl Server {
             let hint = rejection_body(Rejection::Malformed).to_vec();
             return self.signed_response(StatusCode::BAD_REQUEST, hint, mac);
         };
+        // Only for 0.6.0 peers: they cannot encrypt a private query with the cluster key.
         let may_answer = !query.is_private()
             || incoming.encryption() != Encryption::None
             || self.endpoint.is_previous(envelope.version);

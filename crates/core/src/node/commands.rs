@@ -217,11 +217,6 @@ impl Node {
             reply(&mut cx, answer_to, Err(Refusal::NoMaster));
             return;
         };
-        let is_too_old =
-            cx.shared.live_beat(master.node).is_some_and(|beat| !beat.has_drift_waiver);
-        if switchover.waiver == Waiver::Drift && is_too_old {
-            return reply(&mut cx, answer_to, Err(Refusal::NoDriftWaiver(master.node)));
-        }
 
         self.forward_command(now, master.node, PeerCommand::Switchover(switchover), answer_to, out);
     }

@@ -174,7 +174,6 @@ impl Node {
             director: self.shared.director_beat(),
             leaves_in: self.shared.leaves_in(),
             declining: self.shared.is_degraded(),
-            has_drift_waiver: true,
             lacks_arbiter: self.shared.arbiter_problem.is_some(),
             alarms: self.alarm_summaries(),
             assignments: self.shared.assignments.next_questions(),

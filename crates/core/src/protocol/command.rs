@@ -196,8 +196,6 @@ pub enum Refusal {
     RolledBack(NodeId),
     /// The peer did not answer.
     NoAnswer(NodeId),
-    /// The given master runs a release that lacks `--accept-drift`.
-    NoDriftWaiver(NodeId),
     /// The node is not a load balancer of this cluster, so the consistency check does not apply to it.
     NotABalancer(NodeId),
     /// The node's configuration is not known yet.
@@ -269,11 +267,6 @@ impl Refusal {
                 name(*n)
             ),
             Self::NoAnswer(n) => format!("{} did not respond in time", name(*n)),
-            Self::NoDriftWaiver(n) => format!(
-                "the master, {}, runs vipward 0.5.0 or earlier, which lacks --accept-drift; upgrade it first, or \
-                 check the standby with `sudo vipward wait`, and use --force",
-                name(*n)
-            ),
             Self::NotABalancer(n) => {
                 format!("{} is not a load balancer of this cluster, so it cannot become master", name(*n))
             }
@@ -293,10 +286,10 @@ impl Refusal {
                     .into()
             }
             Self::Refuses(n, differs) => format!(
-                "{} rejects this node: {}; fix that first, or stop its daemon if it belongs to a different \
+                "{} {}; fix that first, or stop its daemon if it belongs to a different \
                  cluster",
                 name(*n),
-                differs.describe()
+                differs.predicate()
             ),
             Self::BelongsElsewhere(n) => format!(
                 "{} is running with a different membership: change [[nodes]] one node at a time, or run this \

@@ -94,6 +94,8 @@ pub enum Input {
     },
     /// A peer rejected a request from this node. The rejection is not authenticated, so it never grants a vote or a
     /// lease. It affects messages to operators, and can block joining and bootstrapping.
+    ///
+    /// With [`Mismatch::Outdated`], this node has rejected the peer, which has the same effects.
     Refused {
         /// The peer that rejected the request.
         peer: NodeId,
@@ -341,6 +343,8 @@ pub enum Mismatch {
     Cluster,
     /// The two nodes run incompatible versions of vipward.
     Version,
+    /// The peer runs a release older than 0.6.0.
+    Outdated,
 }
 
 /// The state of an LVS director, the load balancer in the kernel.

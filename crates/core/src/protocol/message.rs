@@ -139,8 +139,6 @@ pub struct Heartbeat {
     pub declining: Option<bool>,
     /// Whether the sender cannot use the arbiter's storage.
     pub lacks_arbiter: bool,
-    /// Whether the sender supports [`Waiver::Drift`](crate::Waiver::Drift). A release up to 0.5.0 does not.
-    pub has_drift_waiver: bool,
     /// The sender's active alarms, for display only.
     pub alarms: Vec<AlarmSummary>,
     /// Newly added VIPs, each with its group, which the sender asks the receiver to confirm. Normally empty.

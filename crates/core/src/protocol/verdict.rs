@@ -394,6 +394,17 @@ impl Mismatch {
             Self::Key => "cluster key mismatch",
             Self::Cluster => "cluster name mismatch",
             Self::Version => "incompatible versions",
+            Self::Outdated => "releases older than 0.6.0 are not supported",
+        }
+    }
+
+    /// Describes the rejection as the predicate of a sentence about the peer.
+    pub(crate) fn predicate(self) -> String {
+        match self {
+            Self::Outdated => "runs a release older than 0.6.0, which this node rejects".to_owned(),
+            Self::List | Self::Key | Self::Cluster | Self::Version => {
+                format!("rejects this node: {}", self.describe())
+            }
         }
     }
 }

@@ -117,20 +117,6 @@ fn accepting_drift_refuses_a_change_that_has_not_been_checked_yet() {
 }
 
 #[test]
-fn accepting_drift_is_refused_and_not_forwarded_if_the_master_runs_release_0_5() {
-    let mut rig = standby_node();
-    let current = rig.heartbeat(A, Beat { holds: true, ..Beat::master(TERM) });
-    let earlier = Heartbeat { has_drift_waiver: false, ..(*current).clone() };
-    rig.request(A, Request::Heartbeat(earlier.into()));
-
-    let outputs = rig.input(accept_drift_of(B));
-    assert_eq!(outcomes(&outputs), [Err(Refusal::NoDriftWaiver(A))]);
-    let is_command =
-        |output: &Output| matches!(output, Output::Send { request: Request::Operator(_), .. });
-    assert!(!outputs.iter().any(is_command), "{outputs:?}");
-}
-
-#[test]
 fn accepting_drift_keeps_every_other_protection() {
     for mut site in defective_standbys() {
         site.net.reload(B, OTHER);

@@ -430,7 +430,6 @@ impl Rig {
             lease: None,
             certificate_files: None,
             peers_by_link: Vec::new(),
-            has_drift_waiver: true,
             lacks_arbiter: false,
             lease_limit: None,
             expired_certificates: None,

@@ -443,6 +443,25 @@ fn node_reports_that_peers_reject_it_as_non_member() {
 }
 
 #[test]
+fn node_with_outdated_peers_advises_upgrading_to_0_6_0_first() {
+    let mut rig = Rig::new(checked(B));
+    for _ in 0..30 {
+        for peer in [A, W] {
+            rig.input(Input::Refused { peer, differs: Mismatch::Outdated });
+        }
+        rig.pass(H);
+    }
+
+    let status = rig.node.status(rig.now);
+    let verdict = &status.verdict[0];
+    assert_eq!(verdict.finding, Finding::Refused { by: vec![A, W], differs: Mismatch::Outdated });
+    assert!(verdict.remedy[0].starts_with("upgrade to 0.6.0 first"), "{verdict:?}");
+
+    let alarm = status.alarms.iter().find(|alarm| alarm.0 == AlarmName::Refused(A)).unwrap();
+    assert!(alarm.2.starts_with("lb-a runs a release older than 0.6.0"), "{alarm:?}");
+}
+
+#[test]
 fn status_mentions_dead_witness_even_if_standby_is_down_too() {
     let mut net = settled([checked(A), checked(B), checked(W)]);
     net.kill(B);

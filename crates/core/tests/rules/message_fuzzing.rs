@@ -172,7 +172,6 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 lease: rng.reference().map(|_| rng.d()),
                 certificate_files: None,
                 peers_by_link: Vec::new(),
-                has_drift_waiver: true,
                 lacks_arbiter: false,
                 lease_limit: rng.reference().map(|_| rng.d()),
                 handshakes: [("site".into(), vipward_core::CertificateState::Wrong)].into(),

@@ -9,6 +9,7 @@ mod fetch_latency;
 mod hostile;
 mod links;
 mod manifests;
+mod outdated;
 mod rogue;
 mod silent;
 mod tls;
@@ -162,7 +163,6 @@ fn heartbeat(send: u64) -> Request {
         lease: None,
         certificate_files: None,
         peers_by_link: Vec::new(),
-        has_drift_waiver: true,
         lacks_arbiter: false,
         lease_limit: None,
         expired_certificates: None,

@@ -257,7 +257,6 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     revision: reference.map(|_| vipward_core::Revision(at)),
                     changed: preflight_ok.then_some(vipward_core::ChangedSide::Both),
                     lease: reference.map(|_| Duration::from_millis(at % 1_000)),
-                    has_drift_waiver: true,
                     lacks_arbiter: preflight_ok,
                     lease_limit: preflight_ok.then_some(up_for),
                     handshakes: preflight_reason

@@ -18,7 +18,7 @@ use super::consistency::{WireAdmission, WireInputs, WireReference};
 use super::election::WireWithdrawal;
 use super::site::{WireCertificateFiles, WireProbe};
 use super::{
-    FromPeer, Names, WireError, WireStanding, bounds, digest, handshakes, micros, priority,
+    FromPeer, Names, WireError, WireStanding, bounds, digest, handshakes, micros, parse, priority,
     sanitize_text,
 };
 
@@ -126,13 +126,25 @@ pub(super) struct WireHeartbeat<'a> {
     declining: Option<bool>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     lacks_arbiter: bool,
-    /// Whether the sender supports `switchover --accept-drift`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Only for 0.6.0 peers: always true, or they refuse to forward `switchover --accept-drift` to this node.
+    #[serde(default)]
     drift_waiver: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     alarms: Vec<WireAlarm>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     assignments: Vec<WireAssignment>,
+}
+
+/// Only for 0.6.0 peers: whether a heartbeat lacks the key by which theirs differ from those of every older release. The
+/// rest of such a heartbeat may not be decodable.
+pub(crate) fn is_outdated(body: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Release {
+        #[serde(default)]
+        drift_waiver: bool,
+    }
+
+    parse::<Release>(body).is_ok_and(|release| !release.drift_waiver)
 }
 
 /// An active alarm of the sender.
@@ -386,7 +398,7 @@ impl<'a> WireHeartbeat<'a> {
             leaves_in_us: beat.leaves_in.map(micros),
             declining: beat.declining,
             lacks_arbiter: beat.lacks_arbiter,
-            drift_waiver: beat.has_drift_waiver,
+            drift_waiver: true,
             assignments: beat.assignments.iter().map(WireAssignment::question).collect(),
             alarms: beat.alarms.iter().map(WireAlarm::encode).collect(),
             director: beat.director.map(|DirectorBeat { connections, complete }| WireDirector {
@@ -448,7 +460,6 @@ impl<'a> WireHeartbeat<'a> {
             leaves_in: self.leaves_in_us.map(Duration::from_micros),
             declining: self.declining,
             lacks_arbiter: self.lacks_arbiter,
-            has_drift_waiver: self.drift_waiver,
             assignments: WireAssignment::decode_questions(self.assignments),
             alarms: self.alarms.iter().take(MAX_ALARMS).map(WireAlarm::decode).collect(),
             director: self.director.map(|WireDirector { connections, complete }| DirectorBeat {

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 pub(super) use election::{decode_vote_answers, decode_votes, is_batch, join};
+pub(super) use heartbeat::is_outdated;
 pub(super) use query::{Chunk, Page};
 pub use query::{MAX_CHUNK_BYTES, PeerQuery, QueryRefusal};
 use serde::{Deserialize, Serialize};

@@ -321,9 +321,7 @@ fn encode_refusal(refusal: Refusal, names: &Names) -> Result<WireRefusal, WireEr
         Refusal::NoMajority => WireRefusal::NoMajority,
         Refusal::Restarted(node) => WireRefusal::Restarted(names.node(node)?),
         // These refusals can share one encoding, because they answer commands that are never forwarded to a peer.
-        Refusal::ClusterLives | Refusal::Refuses(..) | Refusal::NoDriftWaiver(_) => {
-            WireRefusal::ClusterLives
-        }
+        Refusal::ClusterLives | Refusal::Refuses(..) => WireRefusal::ClusterLives,
         Refusal::BelongsElsewhere(node) => WireRefusal::BelongsElsewhere(names.node(node)?),
         Refusal::OtherSpeaks(machine) => WireRefusal::OtherSpeaks(machine.to_string()),
         Refusal::Drill(obstacles) => WireRefusal::Drill(obstacles.to_string()),

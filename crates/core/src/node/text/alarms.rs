@@ -239,6 +239,9 @@ impl Node {
     pub(crate) fn refusal_message(&self, peer: NodeId, differs: Mismatch) -> String {
         let name = self.shared.config.name(peer);
         let (why, remedy) = (differs.describe(), self.mismatch_remedy(&[peer], differs));
+        if differs == Mismatch::Outdated {
+            return format!("{name} {}; {remedy}", differs.predicate());
+        }
         format!("{name} and this node reject each other: {why}; {remedy}")
     }
 

@@ -78,11 +78,7 @@ impl Node {
         let mut refusals = self.shared.refusals(Duration::ZERO);
         if let Some((node, differs)) = refusals.find(|(_, differs)| *differs != Mismatch::List) {
             return PendingCondition::with_remedy(
-                format!(
-                    "{} rejects this node: {}",
-                    self.shared.config.name(node),
-                    differs.describe()
-                ),
+                format!("{} {}", self.shared.config.name(node), differs.predicate()),
                 self.mismatch_remedy(&[node], differs),
             );
         }

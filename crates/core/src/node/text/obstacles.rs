@@ -21,9 +21,7 @@ impl Node {
         match obstacle {
             Obstacle::Dead => "is not running: its connections are refused".into(),
             Obstacle::Silent => "is unreachable".into(),
-            Obstacle::Refuses(differs) => {
-                format!("rejects this node: {}", differs.describe())
-            }
+            Obstacle::Refuses(differs) => differs.predicate(),
             Obstacle::Check if shared.lacks_group(node, group) => "does not have this group".into(),
             Obstacle::Check if shared.is_peer_stopping(node) => "is stopping".into(),
             Obstacle::Check => match self.failing(group, node) {
@@ -226,6 +224,10 @@ impl Node {
             )),
             Mismatch::Version => self.advise(format!(
                 "on {name} and on this node: compare `vipward --version`, and upgrade the older one"
+            )),
+            Mismatch::Outdated => self.advise(format!(
+                "upgrade to 0.6.0 first: {name} must run that release before any node runs a later one \
+                 (docs/upgrading.md#from-an-older-release)"
             )),
         }
     }

@@ -97,6 +97,7 @@ impl Node {
                     Mismatch::List => {
                         format!("{me} is rejected by {peers}: it is missing from [[nodes]] there")
                     }
+                    Mismatch::Outdated => format!("{me} rejects {peers}: {}", differs.describe()),
                     // If only one peer rejects this node, either of the two may be misconfigured.
                     Mismatch::Key | Mismatch::Cluster | Mismatch::Version if by.len() == 1 => {
                         format!("{me} and {peers} reject each other: {}", differs.describe())
