@@ -22,9 +22,6 @@ use super::wire::{Names, WireError};
 /// How long plaintext is used with a peer after TLS failed, if TLS is only preferred.
 const PLAINTEXT_FALLBACK_PERIOD: Duration = Duration::from_secs(60);
 
-/// The first protocol version that supports batched vote requests.
-const MIN_VOTE_BATCH_VERSION: (u16, u16) = (1, 1);
-
 /// Only for 0.6.0 peers: their protocol version, which has neither `key_tls.rs` nor `silent.rs`.
 pub(super) const PREVIOUS_VERSION: (u16, u16) = (1, 1);
 
@@ -209,12 +206,6 @@ impl Endpoint {
 
     fn requester(&self, peer: NodeId) -> Option<(BootId, (u16, u16))> {
         self.peers.get(peer.index()).and_then(|state| lock(state).requester)
-    }
-
-    /// Whether both this node and `peer` support batched vote requests.
-    pub(super) fn supports_vote_batches(&self, peer: NodeId) -> bool {
-        let version = self.requester(peer).map(|(_, version)| version);
-        version.is_some_and(|version| version.min(self.version) >= MIN_VOTE_BATCH_VERSION)
     }
 
     /// Only for 0.6.0 peers: records that the process `boot` runs an older release.

@@ -91,7 +91,7 @@ pub enum FetchErrorKind {
     /// The fetch exceeded its total timeout.
     #[error("timed out after {0:?}; check that node's load and links")]
     TimedOut(Duration),
-    /// The peer does not serve the item: it runs an older version, or has not scanned its configuration yet.
+    /// The peer does not serve the item: it lacks the route, or has not scanned its configuration yet.
     #[error(
         "that node does not have it yet, or its version does not support it; try again, or upgrade that node"
     )]

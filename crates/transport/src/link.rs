@@ -167,7 +167,6 @@ impl Link {
     }
 
     fn flush_vote_queue(self: &Arc<Self>) {
-        let batching = self.endpoint.supports_vote_batches(self.peer);
         while !self.endpoint.closing.is_cancelled() {
             let mut vote_queue = lock(&self.vote_queue);
             if let Some(since) = Instant::now().checked_sub(self.endpoint.timeouts().vote) {
@@ -178,7 +177,7 @@ impl Link {
             }
             // If no connection is available, the requests stay queued until a vote request in flight completes.
             let Some(source) = self.checkout(RequestKind::Vote) else { return };
-            let body = vote_queue.take(batching);
+            let body = vote_queue.take();
             drop(vote_queue);
             self.spawn_request(RequestKind::Vote, body, source, None);
         }
@@ -464,7 +463,7 @@ impl Link {
         let envelope = self.envelope(to_boot).ok_or(ExchangeError::Name)?;
         let (keys, target) = (self.endpoint.keys(), Target::post(kind.path()));
         let (sender, sent) = (&mut conn.sender, body.clone());
-        let reply = if kind == RequestKind::Vote && wire::is_batch(body) {
+        let reply = if kind == RequestKind::Vote {
             let on_part = |part: &[u8]| self.handle_votes(to_boot, part);
             Box::pin(exchange::exchange_streaming(sender, &keys, &envelope, &target, sent, on_part))
                 .await?

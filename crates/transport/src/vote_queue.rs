@@ -31,23 +31,19 @@ impl VoteQueue {
         self.0.is_empty()
     }
 
-    /// Dequeues the next request body: a JSON array of as many requests as fit, or a single request if the peer does
-    /// not support `batching`.
-    pub(super) fn take(&mut self, batching: bool) -> Bytes {
+    /// Dequeues the next request body: a JSON array of as many requests as fit.
+    pub(super) fn take(&mut self) -> Bytes {
         let mut taken = Vec::new();
         let mut remaining = MAX_BODY_BYTES - 2; // Reserve space for the array's brackets.
         while let Some(first) = self.0.first_entry() {
             let length = first.get().1.len() + 1; // Include the separating comma.
-            if !taken.is_empty() && (!batching || length > remaining) {
+            if !taken.is_empty() && length > remaining {
                 break;
             }
             remaining = remaining.saturating_sub(length);
             taken.push(first.remove().1);
         }
-        match taken.first() {
-            Some(only) if !batching => only.clone(),
-            Some(_) | None => Bytes::from(wire::join(&taken)),
-        }
+        Bytes::from(wire::join(&taken))
     }
 }
 
@@ -58,23 +54,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn requests_are_batched_only_if_the_peer_supports_it() {
+    async fn requests_are_batched() {
         let now = Instant::now();
         let mut queue = VoteQueue::default();
-        let fill = |queue: &mut VoteQueue| {
-            for group in 0..3 {
-                let only = queue.add(GroupId(group), now, Bytes::from(group.to_string()));
-                assert_eq!(only, group == 0);
-            }
-        };
-        fill(&mut queue);
-        assert_eq!(queue.take(true), "[0,1,2]");
-        assert!(queue.is_empty());
-        fill(&mut queue);
-        for expected in ["0", "1", "2"] {
-            assert!(!queue.is_empty());
-            assert_eq!(queue.take(false), expected);
+        for group in 0..3 {
+            let only = queue.add(GroupId(group), now, Bytes::from(group.to_string()));
+            assert_eq!(only, group == 0);
         }
+
+        assert_eq!(queue.take(), "[0,1,2]");
         assert!(queue.is_empty());
     }
 
@@ -87,7 +75,7 @@ mod tests {
         queue.add(GroupId(2), later, "2".into());
         queue.add(GroupId(2), later, "3".into());
         queue.expire(later);
-        assert_eq!(queue.take(true), "[3]");
+        assert_eq!(queue.take(), "[3]");
     }
 
     #[tokio::test]
@@ -99,7 +87,7 @@ mod tests {
         }
         let mut sent = 0;
         while !queue.is_empty() {
-            let body = queue.take(true);
+            let body = queue.take();
             assert!(body.len() <= MAX_BODY_BYTES);
             sent += body.iter().filter(|byte| **byte == b',').count() + 1;
         }

@@ -251,7 +251,7 @@ impl Bridge {
             && self.groups.get(&path.group).is_some_and(|it| it.drains.follows_move(path.peer))
     }
 
-    /// The state of a path. One that cannot be tested, such as that to an earlier release, is usable.
+    /// The state of a path. One that cannot be tested is usable.
     #[must_use]
     pub fn path_state(&self, path: Path) -> PathState {
         match self.paths.0.get(&path) {

@@ -4,15 +4,14 @@
 //! A change takes two steps. A node releases its former arbiter when its peer has the same new configuration. It binds
 //! itself to the new arbiter when the peer's release is on disk, so that restoring the peer's old file is safe too.
 //!
-//! Only a peer that is in every active voter list can confirm a location. Release 0.2.0 reports none, and confirms by
-//! having the same shared settings. A node also stops using its arbiter if its peer uses a different one. While the
-//! peer is unreachable, `vipward bootstrap` replaces the confirmation.
+//! Only a peer that is in every active voter list can confirm a location. A node also stops using its arbiter if its
+//! peer uses a different one. While the peer is unreachable, `vipward bootstrap` replaces the confirmation.
 
 use vipward_faults::fault;
 
 use crate::cluster::shared::Shared;
 use crate::protocol::arbiter::{ArbiterBinding, ArbiterReport};
-use crate::protocol::types::{BootId, NodeId};
+use crate::protocol::types::NodeId;
 use crate::protocol::voters::Voters;
 
 impl Shared {
@@ -37,13 +36,9 @@ impl Shared {
     /// Updates the binding from a peer's answer to a heartbeat.
     #[fault(ArbiterBoundEarly: has_other_arbiter = false)]
     #[fault(NewPeerConfirmsArbiter: is_voter = true)]
-    pub(crate) fn note_arbiter_report(
-        &mut self,
-        (peer, boot): (NodeId, BootId),
-        report: Option<ArbiterReport>,
-    ) {
+    pub(crate) fn note_arbiter_report(&mut self, peer: NodeId, report: Option<ArbiterReport>) {
         let Some(own) = self.config.arbiter.map(|arbiter| arbiter.location) else { return };
-        let Some(report) = report.or_else(|| self.implied_report(peer, boot)) else { return };
+        let Some(report) = report else { return };
 
         // A machine that is still being added cannot speak for the machine that it replaces.
         let is_voter = self.electorate.has(peer);
@@ -69,13 +64,6 @@ impl Shared {
         let was_unconfirmed = self.is_arbiter_unconfirmed();
         self.arbiter_binding = next;
         self.beat_now |= self.is_arbiter_unconfirmed() != was_unconfirmed;
-    }
-
-    /// An earlier release sends no report, but has this node's arbiter if all its shared settings are the same.
-    fn implied_report(&self, peer: NodeId, boot: BootId) -> Option<ArbiterReport> {
-        let (beat, _, sender) = self.peer(peer)?.beat.as_ref()?;
-        let report = ArbiterReport { configured: self.config.arbiter?.location, bound: None };
-        (*sender == boot && beat.shared == self.config.shared).then_some(report)
     }
 
     /// Binds a member to its first arbiter, and forgets an arbiter that is no longer a voter.

@@ -74,7 +74,7 @@ impl Evidence {
             self.removed_by.remove(&peer);
         }
 
-        if answer.membership.as_ref().is_none_or(|it| it.voters == members.wanted) {
+        if answer.membership.voters == members.wanted {
             self.foreign.remove(&peer);
         } else if answer.agreed {
             self.foreign.insert(peer);

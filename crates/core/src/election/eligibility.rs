@@ -125,10 +125,8 @@ impl Group {
         };
         if eligible && assessment.has_reference {
             // Voters accept the reference configuration, so a node that lacks the master's later edits must itself let
-            // a node in sync go first. A voter on an earlier release would reject that node in favour of this one.
-            let goes_first = is_in_sync
-                || self.is_named_successor(shared, me)
-                || shared.config.peers().any(|node| shared.compares_only_digests(node));
+            // a node in sync go first.
+            let goes_first = is_in_sync || self.is_named_successor(shared, me);
             return Some((if goes_first { now } else { after_better_nodes(None)? }, None));
         }
 
@@ -147,7 +145,7 @@ impl Group {
             return None;
         };
 
-        // A node in sync names an exception too, because a voter on an earlier release requires one.
+        // Only for 0.6.0 peers: a node in sync names an exception too, because their voters may require one.
         let goes_first = eligible && is_in_sync
             || self.is_named_successor(shared, me) && is_emergency(self.wait.cause);
         Some((if goes_first { now } else { after_better_nodes(Some(reference))? }, Some(exception)))

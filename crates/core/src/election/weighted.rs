@@ -43,26 +43,20 @@ impl Group {
         let better = ranked.filter(|(rank, node)| {
             rank.priority > own
                 && penalty(*node, rank.priority) < own_penalty
-                && self.obstacle(shared, *node, None).is_none()
-                // A node that is degraded, or that the cloud will interrupt, would hand the group back.
-                && shared.is_host_healthy(*node)
-&& self.check_failing_only_on(shared, *node, shared.config.me).is_none()
                 && failing_services(*node) <= failing_services(shared.config.me)
-                // Skip older vipward versions, which report full priority while their checks are still undecided.
-                && shared.vip_report(*node, self.id).is_some()
-                && self.may_replace_running_master(shared, *node)
+                && self.can_relieve_master(shared, *node)
         });
 
         self.preferred_successor(shared, better)
     }
 
-    /// Whether `node` would start an election if this master resigned in its favour, and kept running. A drifted node on
-    /// an earlier release would instead wait for a master that has the reference configuration.
-    #[fault(WeightNeedsSameClass = shared.is_node_in_sync(node))]
-    pub(super) fn may_replace_running_master(&self, shared: &Shared, node: NodeId) -> bool {
-        !shared.compares_only_digests(node)
-            || !shared.assessment().has_reference
-            || shared.live_beat(node).is_some_and(|beat| shared.reports_in_sync(beat))
+    /// Whether `node` could take the group over from this master, and keep it. The node may have drifted.
+    #[fault(WeightNeedsSameClass if !shared.is_node_in_sync(node) = false)]
+    fn can_relieve_master(&self, shared: &Shared, node: NodeId) -> bool {
+        self.obstacle(shared, node, None).is_none()
+            // A node that is degraded, or that the cloud will interrupt, would hand the group back.
+            && shared.is_host_healthy(node)
+            && self.check_failing_only_on(shared, node, shared.config.me).is_none()
     }
 
     /// With `preempt`: a reachable standby that outranks `master` because a weighted check does not pass there. Unlike

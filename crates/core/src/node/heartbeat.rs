@@ -150,7 +150,7 @@ impl Node {
             contents: self.shared.contents(),
             loaded: self.shared.load(),
             loadable: self.shared.loadable(),
-            in_sync: Some(self.shared.is_in_sync()),
+            in_sync: self.shared.is_in_sync(),
             revision: self.shared.revision(),
             changed: self.shared.changed_side(self.shared.config.me),
             lease: (!self.shared.is_witness()).then(|| self.shared.lease()),

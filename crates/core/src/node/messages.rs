@@ -15,7 +15,6 @@ use crate::protocol::message::{
 };
 use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, LinkId, NodeId, RequestId, Standing, Term, Timestamp};
-use crate::protocol::voters::Membership;
 
 /// Number of requests from a superseded boot ID that raises `duplicate-node`.
 const DUPLICATE_NODE_THRESHOLD: u32 = 5;
@@ -236,7 +235,7 @@ impl Node {
             reference: self.shared.consistency.reference,
             admissions: self.shared.consistency.admissions.clone(),
             away: self.shared.peer(node).filter(|it| it.boot == Some(boot)).and_then(|it| it.away),
-            membership: Some(self.shared.members.active.clone()),
+            membership: self.shared.members.active.clone(),
             agreed: self.shared.members.agreed,
             invites: self.shared.invite(node, boot),
             arbiter: self.shared.arbiter_report(),
@@ -259,13 +258,8 @@ impl Node {
         peer.admissions.clone_from(&answer.admissions);
         peer.clear_refusal();
 
-        // A peer on an older release reports no membership. Assume that it has the voter list from before
-        // any change in progress.
-        let active = &self.shared.members.active;
-        let before = active.former.first().unwrap_or(&active.voters);
-        let assumed = || Membership::settled(before.clone());
         if peer.membership.as_ref().is_none_or(|(_, send)| *send < answer.send) {
-            let reported = answer.membership.clone().unwrap_or_else(assumed);
+            let reported = answer.membership.clone();
             peer.membership =
                 Some((reported.shared_with(&self.shared.members.wanted), answer.send));
             peer.agreed = answer.agreed;
@@ -332,7 +326,7 @@ impl Node {
                 self.learn_ceiling(from, answer.ceiling);
                 self.learn_reference(now, answer.reference, &answer.admissions, out);
                 self.note_answer(from, sent.at, &answer);
-                self.shared.note_arbiter_report((from, boot), answer.arbiter);
+                self.shared.note_arbiter_report(from, answer.arbiter);
                 self.shared.assignments.note_replies(from, answer.send, &answer.assignments);
 
                 let mut cx = Cx { now, shared: &mut self.shared, out };

@@ -66,7 +66,7 @@ pub struct CheckReport {
     pub is_unavailable: bool,
     /// `None` unless the last run passed.
     pub passes: Option<Passes>,
-    /// The status with which the last run passed. `None` from a release up to 0.5.0.
+    /// The status with which the last run passed.
     pub status: Option<AcceptedStatus>,
     /// For how long every run has got 2xx or 3xx; `None` unless the last one has.
     pub success_age: Option<Duration>,
@@ -81,7 +81,7 @@ pub struct ComparativeMove {
     pub pause_left: Duration,
 }
 
-/// The comparative checks of one group in a heartbeat. Empty from release 0.3.0 or earlier.
+/// The comparative checks of one group in a heartbeat.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct ComparisonReport {
     /// The sender's comparative checks for the group.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// The facts about one host. A release up to 0.5.0 reports the default.
+/// The facts about one host.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct HostFacts {
     /// Whether the load balancer has limits for each client, and serves the probes' requests to a new client. A probe

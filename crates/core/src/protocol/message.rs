@@ -79,21 +79,19 @@ pub struct Heartbeat {
     pub standing: Standing,
     /// The digest of the sender's configuration; [`Digest::UNKNOWN`] until it was scanned.
     pub digest: Digest,
-    /// The digest of the sender's [configuration files on disk](crate::ConfigScan::contents), loaded or not. Equal to
-    /// `digest` if the sender runs an earlier release.
+    /// The digest of the sender's [configuration files on disk](crate::ConfigScan::contents), loaded or not.
     pub contents: Digest,
     /// What the sender's load balancer [has loaded](crate::Loads). Equal to `digest` if the sender does not know.
     pub loaded: Digest,
     /// What the sender's load balancer [would load](crate::ConfigScan::loadable) now.
     pub loadable: Digest,
-    /// Whether the sender would serve what the master serves (rule: configuration class). `None` from release 0.2.0 or
-    /// earlier.
-    pub in_sync: Option<bool>,
-    /// The revision of the sender's configuration. `None` before its first scan, and from release 0.3.0 or earlier.
+    /// Whether the sender would serve what the master serves (rule: configuration class).
+    pub in_sync: bool,
+    /// The revision of the sender's configuration. `None` before its first scan.
     pub revision: Option<Revision>,
     /// Which side has changed, if the sender differs from the master and knows that. For display only.
     pub changed: Option<ChangedSide>,
-    /// The lease that the sender would request as a candidate. `None` from a witness, and from release 0.3.0 or earlier.
+    /// The lease that the sender would request as a candidate. `None` from a witness.
     pub lease: Option<Duration>,
     /// The longest lease that the sender can grant while its disk is failing (rule: failing disk).
     pub lease_limit: Option<Duration>,
@@ -122,7 +120,7 @@ pub struct Heartbeat {
     /// The peers that could vote for the sender: those that are reachable, reply to the sender, and have joined the
     /// cluster.
     pub hears: Vec<NodeId>,
-    /// For each link, the peers that the sender reaches on it. Empty with only one link, and from a release up to 0.5.0.
+    /// For each link, the peers that the sender reaches on it. Empty with only one link.
     pub peers_by_link: Vec<Vec<NodeId>>,
     /// The sender's term ceiling: an upper bound on election terms, saved to disk in advance.
     pub ceiling: Term,
@@ -154,7 +152,7 @@ pub struct AlarmSummary {
     pub severity: Severity,
     /// How long the alarm has been active.
     pub age: Duration,
-    /// For an alarm of the probe, the names of the affected groups. Version 0.2.0 does not send them.
+    /// For an alarm of the probe, the names of the affected groups.
     pub groups: Vec<Arc<str>>,
 }
 
@@ -182,11 +180,11 @@ pub struct GroupBeat {
     pub stalled: bool,
     /// Whether the sender is a former master that may still receive the group's traffic (rule: departure).
     pub departing: bool,
-    /// The total weight of the sender's checks that are not passing (rule: weaker standby). Zero from an earlier release.
+    /// The total weight of the sender's checks that are not passing (rule: weaker standby).
     pub failing_weight: u32,
     /// The state of the sender's comparative checks.
     pub comparison: ComparisonReport,
-    /// Whether the group has checks on the sender, and all are passing. False from a release up to 0.5.0.
+    /// Whether the group has checks on the sender, and all are passing.
     pub passes_checks: bool,
     /// The last result of the sender's probe; `None` if it is unknown.
     pub probe: Option<ProbeReport>,
@@ -207,7 +205,7 @@ pub struct GroupBeat {
     /// The reservation of the master role during a daemon restart. A stopping master sends it as a request; other nodes
     /// report the reservation that they are keeping.
     pub hold: Option<RestartReservation>,
-    /// The state of the VIPs on the sender; `None` from a witness or an earlier release.
+    /// The state of the VIPs on the sender; `None` from a witness.
     pub vips: Option<VipReport>,
     /// Whether the sender's daemon is stopping.
     pub stopping: bool,
@@ -216,7 +214,7 @@ pub struct GroupBeat {
 }
 
 impl GroupBeat {
-    /// Whether the sender's kernel has every VIP. Assumed true for older vipward versions, which do not report this.
+    /// Whether the sender's kernel has every VIP. True for a witness.
     pub(crate) fn has_vips_configured(&self) -> bool {
         self.vips.as_ref().is_none_or(|it| it.configured)
     }
@@ -315,8 +313,8 @@ pub struct HeartbeatAnswer {
     /// How long the heartbeat's sender was out of contact with the voter around the sender's last restart. `None` if
     /// the voter has not seen the sender restart.
     pub away: Option<Duration>,
-    /// The voter's active membership; `None` from a version without support for membership changes.
-    pub membership: Option<Membership>,
+    /// The voter's active membership.
+    pub membership: Membership,
     /// Whether the voter's membership came from its disk or was confirmed by peers. If not, the membership only
     /// reflects the voter's configuration file, and does not prove that a membership change has completed.
     pub agreed: bool,

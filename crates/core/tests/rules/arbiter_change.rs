@@ -150,20 +150,6 @@ fn replacement_cannot_confirm_arbiter_for_machine_that_it_replaces() {
 }
 
 #[test]
-fn earlier_release_confirms_arbiter_only_with_same_shared_settings() {
-    let mut net = Net::settled_pair();
-    net.omits_arbiter.insert(A);
-    let changed = Digest([9; 32]);
-
-    for (id, is_confirmed) in [(B, false), (A, true)] {
-        net.set_config(id, located(pair(id), NEW));
-        net.restart_with(id, changed);
-        net.run(H * 10);
-        assert_eq!(arbiter(&net, B).problem.is_none(), is_confirmed);
-    }
-}
-
-#[test]
 fn bootstrap_confirms_arbiter_only_without_peer() {
     let mut net = Net::settled_pair();
     restart(&mut net, B, NEW);

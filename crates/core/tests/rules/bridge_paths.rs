@@ -104,7 +104,7 @@ fn standby_judges_output_rules_but_leaves_input_rules_until_it_has_clients() {
 }
 
 #[test]
-fn an_earlier_release_a_stopped_daemon_and_a_dying_host_block_no_path() {
+fn a_missing_test_a_stopped_daemon_and_a_dying_host_block_no_path() {
     assert_eq!(Bench::new().bridge.path_state(PATH), PathState::Usable);
 
     let mut stopped = Bench::new();

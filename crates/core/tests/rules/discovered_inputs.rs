@@ -143,7 +143,7 @@ fn input_without_a_comparable_hash_is_unknown_and_never_a_difference() {
         |net| report(net, B, &[(USERS, None)]),
         |net| report(net, B, &[]),
         |net| report_with_key(net, B, 2, &[(USERS, Some(5))]),
-        // The heartbeats of release 0.6.0 have no report.
+        // Only for 0.6.0 peers: their heartbeats have no report.
         |net| net.input(B, Input::DiscoveredInputs(None)),
     ];
 

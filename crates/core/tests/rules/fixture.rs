@@ -276,6 +276,15 @@ impl Rig {
         self.answering_beat(peer, beat, Renewal::Renewed { had_run_out: false }, None)
     }
 
+    /// The membership that `peer` reports. By default, that is the voter list from before any change in progress.
+    pub(crate) fn membership_of(&self, peer: NodeId) -> Membership {
+        let stored = self.disk.as_ref().and_then(|disk| disk.membership.as_ref());
+        let before = stored.map(|active| active.former.first().unwrap_or(&active.voters).clone());
+        let unchanged = || Membership::settled(before.unwrap_or_else(|| self.config.voters()));
+
+        self.lists.get(&peer).cloned().unwrap_or_else(unchanged)
+    }
+
     pub(crate) fn answering_beat(
         &self,
         peer: NodeId,
@@ -298,7 +307,7 @@ impl Rig {
             reference: self.reference.max(beat.reference),
             admissions: if self.stores_admissions { beat.admissions.clone() } else { Vec::new() },
             away: self.away,
-            membership: self.lists.get(&peer).cloned(),
+            membership: self.membership_of(peer),
             agreed: self.agreed,
             invites: false,
             arbiter: None,
@@ -424,7 +433,7 @@ impl Rig {
             contents: beat.contents.unwrap_or(beat.digest),
             loaded: beat.digest,
             loadable: beat.contents.unwrap_or(beat.digest),
-            in_sync: None,
+            in_sync: self.reference.is_some_and(|reference| reference.digest == beat.digest),
             revision: None,
             changed: None,
             lease: None,

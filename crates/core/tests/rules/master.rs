@@ -95,7 +95,7 @@ fn master_steps_down_when_any_peer_reports_winner_of_higher_term() {
                 reference: None,
                 admissions: Vec::new(),
                 away: None,
-                membership: None,
+                membership: Membership::settled(rig.config.voters()),
                 agreed: true,
                 invites: false,
                 arbiter: None,

@@ -87,8 +87,6 @@ pub(crate) struct Net {
     pub(crate) storage: Storage,
     /// The storage of the nodes whose arbiter has a different location.
     pub(crate) second_storage: Storage,
-    /// The nodes whose answers omit the arbiter, like those of release 0.2.0.
-    pub(crate) omits_arbiter: BTreeSet<NodeId>,
     blocked: BTreeSet<NodeId>,
     /// The nodes whose firewall responds to heartbeat connections with TCP resets.
     resetting: BTreeSet<NodeId>,
@@ -144,7 +142,6 @@ impl Net {
             stopped: Vec::new(),
             storage: Storage::default(),
             second_storage: Storage::default(),
-            omits_arbiter: BTreeSet::new(),
             blocked: BTreeSet::new(),
             resetting: BTreeSet::new(),
             overlap_allowed_until: Timestamp::default(),
@@ -312,10 +309,7 @@ impl Net {
             Output::Send { to, request } => {
                 self.schedule(DELAY, Event::Request { from: id, incarnation, to, request });
             }
-            Output::Answer { id: request, mut answer } => {
-                if let Answer::Heartbeat(answer) = &mut answer {
-                    answer.arbiter.take_if(|_| self.omits_arbiter.contains(&id));
-                }
+            Output::Answer { id: request, answer } => {
                 let Some((to, to_boot)) = self.asked.remove(&request.0) else { return };
                 let input =
                     Input::Answer { from: id, boot: incarnation, to_boot, link: LINK, answer };

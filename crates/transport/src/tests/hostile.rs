@@ -42,7 +42,7 @@ pub(super) fn from_b(sequence: u64) -> Envelope {
 }
 
 fn heartbeat_body() -> Vec<u8> {
-    // Omit the sender's link addresses, as older versions do.
+    // Without the sender's link addresses, the body suits every test cluster.
     let names = super::super::wire::Names { addresses: vec![None, None], ..pair(1).names() };
     super::super::wire::encode_request(&heartbeat(1), &names).unwrap()
 }

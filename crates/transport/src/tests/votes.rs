@@ -7,25 +7,12 @@ use super::*;
 /// The number of groups, which exceeds the number of connections per link.
 const GROUPS: u8 = 32;
 
-/// Starts nodes `a` and `b` with the given protocol versions, many groups and one link.
-async fn candidate_and_voter(a: (u16, u16), b: (u16, u16)) -> (Node, Node) {
+/// Starts nodes `a` and `b` with many groups and one link.
+async fn candidate_and_voter() -> (Node, Node) {
     let mut settings = pair(1);
     settings.groups = (0..GROUPS).map(|group| format!("group-{group}")).collect();
-    let settings_a = Settings { version: a, ..settings.clone() };
-    let settings_b = Settings { version: b, ..seen_from(&settings, B, 0xb) };
-    let (mut a, mut b) = (Node::start(settings_a).await, Node::start(settings_b).await);
-    // Exchange heartbeats, so that each node knows the other's version, as in a real cluster.
-    exchange_heartbeat(&mut a, B, &mut b).await;
-    exchange_heartbeat(&mut b, A, &mut a).await;
-    (a, b)
-}
-
-async fn exchange_heartbeat(from: &mut Node, to: NodeId, peer: &mut Node) {
-    from.transport.send(to, &heartbeat(1));
-    let (id, _) = wait_request(peer).await;
-    let Request::Heartbeat(beat) = heartbeat(1) else { panic!() };
-    peer.transport.answer(id, answer_to(&beat));
-    from.wait_answer().await;
+    let voter = Node::start(seen_from(&settings, B, 0xb)).await;
+    (Node::start(settings).await, voter)
 }
 
 async fn wait_request(node: &mut Node) -> (RequestId, Request) {
@@ -85,7 +72,7 @@ fn max_connections(inputs: &[Input]) -> u16 {
 
 #[tokio::test]
 async fn batched_votes_share_a_connection_and_are_answered_independently() {
-    let (mut a, mut b) = candidate_and_voter((1, 1), (1, 1)).await;
+    let (mut a, mut b) = candidate_and_voter().await;
     groups().for_each(|group| a.transport.send(B, &vote_request(group)));
     let mut pending = Vec::new();
     for _ in groups() {
@@ -101,7 +88,7 @@ async fn batched_votes_share_a_connection_and_are_answered_independently() {
 
 #[tokio::test]
 async fn unanswered_vote_requests_do_not_block_vote_requests_for_other_vip_groups() {
-    let (mut a, mut b) = candidate_and_voter((1, 1), (1, 1)).await;
+    let (mut a, mut b) = candidate_and_voter().await;
     let (mut pending, mut max_open) = (Vec::new(), 0);
     for group in groups() {
         a.transport.send(B, &vote_request(group));
@@ -122,29 +109,25 @@ async fn unanswered_vote_requests_do_not_block_vote_requests_for_other_vip_group
     assert!(max_open <= 8, "{max_open}");
 }
 
+/// Only for 0.6.0 peers: they send vote requests singly until they know the voter's version.
 #[tokio::test]
-async fn votes_work_between_versions_1_0_and_1_1() {
-    for (candidate, voter) in [((1, 1), (1, 0)), ((1, 0), (1, 1))] {
-        let (mut a, mut b) = candidate_and_voter(candidate, voter).await;
-        groups().for_each(|group| a.transport.send(B, &vote_request(group)));
-        let mut answered = Vec::new();
-        for _ in groups() {
-            let (group, id) = wait_vote_request(&mut b).await;
-            b.transport.answer(id, granted(group));
-            let (_, Answer::Vote(vote)) = a.wait_answer().await else { panic!() };
-            answered.push(vote.group);
-        }
-        answered.sort();
-        assert_eq!(answered, groups().collect::<Vec<_>>());
-        for reason in Rejection::ALL {
-            assert_eq!(a.stats.rejections(reason) + b.stats.rejections(reason), 0, "{reason:?}");
-        }
-    }
+async fn a_single_vote_request_is_answered() {
+    let settings = pair(1);
+    let mut voter = Node::start(settings.clone()).await;
+    let body =
+        wire::encode_request(&vote_request(GroupId(0)), &seen_from(&settings, B, 0xb).names());
+    let request = hostile::forge_as("POST", &hostile::from_b(1), "/v1/vote", &body.unwrap());
+
+    let (response, ()) = tokio::join!(send_raw(settings.listen[0], &request), async {
+        let (group, id) = wait_vote_request(&mut voter).await;
+        voter.transport.answer(id, granted(group));
+    });
+    assert!(response.ends_with(r#""vote":"granted"}"#), "{response}");
 }
 
 #[tokio::test]
 async fn out_of_range_election_term_in_a_batched_vote_response_is_reported() {
-    let (mut a, mut b) = candidate_and_voter((1, 1), (1, 1)).await;
+    let (mut a, mut b) = candidate_and_voter().await;
     a.transport.send(B, &vote_request(GroupId(0)));
     let (group, id) = wait_vote_request(&mut b).await;
     let vote = VoteAnswer { send: SendNumber(10), group, term: Term::END, vote: Vote::Granted };

@@ -253,7 +253,7 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     contents: if preflight_ok { digest } else { shared },
                     loaded: if preflight_ok { shared } else { digest },
                     loadable: shared,
-                    in_sync: reference.map(|_| preflight_ok),
+                    in_sync: preflight_ok,
                     revision: reference.map(|_| vipward_core::Revision(at)),
                     changed: preflight_ok.then_some(vipward_core::ChangedSide::Both),
                     lease: reference.map(|_| Duration::from_millis(at % 1_000)),
@@ -480,7 +480,7 @@ fn beat_answer() -> impl Strategy<Value = HeartbeatAnswer> {
         option::of(reference()),
         prop::collection::vec(admission(), 0..3),
         option::of(duration()),
-        (option::of(membership), any::<bool>(), voters()),
+        (membership, any::<bool>(), voters()),
     );
 
     (send(), any::<u64>(), duration(), term(), consistency, prop::collection::vec(of_group, 0..3))

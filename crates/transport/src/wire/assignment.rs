@@ -1,5 +1,5 @@
 //! Wire format of the questions with which a node asks its peers to confirm that a VIP belongs to a group, and of their
-//! replies. Both are omitted when empty, and earlier versions ignore them.
+//! replies. Both are omitted when empty.
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{Assignment, AssignmentReply};

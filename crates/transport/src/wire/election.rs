@@ -15,7 +15,7 @@ use super::{
     read,
 };
 
-/// A vote request. From protocol version 1.1 on, a body may contain a list of them.
+/// A vote request. A body may contain a list of them.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct WireVoteRequest {
     /// The sender's link addresses.

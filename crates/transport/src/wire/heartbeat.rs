@@ -55,10 +55,9 @@ pub(super) struct WireHeartbeat<'a> {
     /// The digest of the files that the sender's load balancer would load now; absent if it equals `loaded`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loadable: Option<String>,
-    /// Whether the sender would serve what the master serves; absent in release 0.2.0 and earlier.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    in_sync: Option<bool>,
-    /// Changes with every change of the sender's configuration; absent in release 0.3.0 and earlier.
+    /// Whether the sender would serve what the master serves.
+    in_sync: bool,
+    /// Changes with every change of the sender's configuration; absent before its first scan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
     /// Which side has changed, if the sender differs from the master.
@@ -71,6 +70,9 @@ pub(super) struct WireHeartbeat<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lease_limit_us: Option<u64>,
     /// The expired certificates of the sender's load balancer; absent if unknown.
+    ///
+    /// Only for 0.6.0 peers: a separate list. Before it is deleted, `handshakes` must also get the certificates that only
+    /// an HTTPS check sees.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expired_certificates: Option<Vec<String>>,
     /// The state of the certificate for each server name on which the nodes may differ.
@@ -214,8 +216,7 @@ struct WireGroup<'a> {
     /// The highest election term known to have elected a master, even if the sender does not know which node won.
     #[serde(default)]
     elected_term: u64,
-    /// Asks voters to elect no other node while the master's daemon restarts. Peers with an older version ignore this
-    /// field, so the master then hands its role to a standby instead.
+    /// Asks voters to elect no other node while the master's daemon restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold: Option<WireReservation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -504,7 +505,7 @@ impl<'a> WireGroup<'a> {
             group: names.group_id(&self.group)?,
             priority: self.priority.map(priority).transpose()?,
             healthy: self.healthy,
-            failing: self.failing.map(|text| WireFailure::decode(self.failure, &text)),
+            failing: self.failure.zip(self.failing).map(|(facts, text)| facts.decode(&text)),
             stalled: self.stalled,
             departing: self.departing,
             holds: self.holds,

@@ -31,10 +31,10 @@ pub(super) struct WireHeartbeatAnswer<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     away_us: Option<u64>,
     /// The current voter list, as a map from names to link addresses.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    voters: Option<BTreeMap<String, String>>,
-    /// During a membership change, the oldest voter list that is still active. It must be the oldest, because peers
-    /// with an older version ignore `further_voters`. A newer list here would make them consider a change complete.
+    voters: BTreeMap<String, String>,
+    /// During a membership change, the oldest voter list that is still active.
+    ///
+    /// Only for 0.6.0 peers: a separate key, instead of the last item of `further_voters`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     former_voters: Option<BTreeMap<String, String>>,
     /// If membership changes overlap, the active voter lists that are newer than `former_voters` and older than
@@ -125,7 +125,7 @@ impl WirePromise<'_> {
 
 impl<'a> WireHeartbeatAnswer<'a> {
     pub(super) fn encode(answer: &HeartbeatAnswer, names: &'a Names) -> Result<Self, WireError> {
-        let former = answer.membership.as_ref().map_or(&[][..], |it| &it.former);
+        let former = &answer.membership.former;
         Ok(Self {
             send: answer.send.0,
             sent_at_ns: answer.sent_at.as_nanos(),
@@ -134,7 +134,7 @@ impl<'a> WireHeartbeatAnswer<'a> {
             reference: answer.reference.map(WireReference::encode),
             admissions: WireAdmission::encode_all(&answer.admissions, names)?,
             away_us: answer.away.map(micros),
-            voters: answer.membership.as_ref().map(|membership| membership.voters.to_map()),
+            voters: answer.membership.voters.to_map(),
             former_voters: former.split_last().map(|(first, _)| first.to_map()),
             further_voters: former
                 .split_last()
@@ -169,12 +169,12 @@ impl<'a> WireHeartbeatAnswer<'a> {
             reference: self.reference.map(WireReference::decode).transpose()?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,
             away: self.away_us.map(Duration::from_micros),
-            membership: self.voters.map(|voters| Membership {
-                voters: voters.into_iter().collect(),
+            membership: Membership {
+                voters: self.voters.into_iter().collect(),
                 former: (self.further_voters.into_iter().chain(self.former_voters))
                     .map(|former| former.into_iter().collect())
                     .collect(),
-            }),
+            },
             agreed: !self.proposed,
             invites: self.invites,
             arbiter: self.arbiter.map(WireArbiter::decode).transpose()?,

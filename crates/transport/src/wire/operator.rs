@@ -30,7 +30,7 @@ pub(super) struct WireOperatorRequest {
 #[serde(rename_all = "kebab-case")]
 enum WireCommand {
     Switchover { group: String, to: Option<String>, force: bool },
-    // A separate command, because an earlier release would ignore a new field.
+    // Only for 0.6.0 peers: a separate command, instead of a field of `Switchover`.
     SwitchoverAcceptingDrift { group: String, to: Option<String> },
     Offer { group: String, term: u64, force: bool },
     Maintenance { on: bool },

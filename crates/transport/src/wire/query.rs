@@ -152,11 +152,7 @@ impl PeerQuery {
                 LVS_PATH
             }
             Self::Bridge { tunnel, counts } => {
-                // Earlier releases treat this query as a connection-draining command, and require `order`, `tunnel` and
-                // `service`. `order=off` makes them respond without starting to drain.
-                query.append_pair("order", "off");
                 query.append_pair("tunnel", &tunnel.to_string());
-                query.append_pair("service", &tunnel.to_string());
                 query.append_pair("counts", &counts.to_string());
                 BRIDGE_PATH
             }

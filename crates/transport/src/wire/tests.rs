@@ -66,7 +66,7 @@ proptest! {
 
 #[test]
 fn heartbeat_decoding_skips_unknown_fields_nodes_and_groups() {
-    let json = r#"{"send":7,"sent_at_ns":1,"standing":"ready","preflight_ok":true,
+    let json = r#"{"send":7,"sent_at_ns":1,"standing":"ready","in_sync":true,"preflight_ok":true,
         "digest":"sha256:00000000000000000000000000000000000000000000000000000000000000ff",
         "hears":["lb-b","newcomer"],"ceiling":9,"a field of the next version":{"x":[1]},
         "groups":[{"group":"web","priority":200,"healthy":true,"holds":false,
@@ -94,7 +94,8 @@ fn decoding_accepts_names_of_replaced_nodes_and_non_members() {
     assert_eq!(names.node_id("witness").unwrap(), NodeId(3));
     assert_eq!((names.name_rank("witness"), names.name_rank("lb-b")), (NameRank(2), NameRank(1)));
     // A response is decoded even if it names an election winner that was never a member.
-    let json = br#"{"send":1,"sent_at_ns":1,"muted_us":0,"ceiling":1,"groups":[{"group":"web",
+    let json =
+        br#"{"send":1,"sent_at_ns":1,"muted_us":0,"ceiling":1,"voters":{},"groups":[{"group":"web",
         "renewal":"none","promised":null,"elected":{"term":9,"node":"lb-x"}}]}"#;
     let (read, _) = decode_answer(RequestKind::Heartbeat, json, &names).unwrap();
     let Answer::Heartbeat(HeartbeatAnswer { groups, .. }) = &read else { panic!("{read:?}") };
@@ -210,7 +211,7 @@ fn out_of_range_numbers_are_rejected() {
         (
             RequestKind::Heartbeat,
             13,
-            json!({"send": 1, "sent_at_ns": 1, "standing": "ready",
+            json!({"send": 1, "sent_at_ns": 1, "standing": "ready", "in_sync": true,
             "digest": digest, "reference": reference, "admissions": [admission],
             "preflight_ok": true, "hears": [], "ceiling": 1, "take_backs": [withdrawal],
             "groups": [{"group": "web", "priority": 1, "healthy": true, "holds": true, "seen": 1,
@@ -235,7 +236,7 @@ fn out_of_range_numbers_are_rejected() {
         (
             RequestKind::Heartbeat,
             10,
-            json!({"send": 1, "sent_at_ns": 1, "muted_us": 1, "ceiling": 1,
+            json!({"send": 1, "sent_at_ns": 1, "muted_us": 1, "ceiling": 1, "voters": {},
             "reference": reference, "admissions": [admission],
             "groups": [{"group": "web", "renewal": "none", "elected": elected, "hold": hold,
                 "promised": {"node": "lb-a", "term": 1, "left_us": 1}}]}),

@@ -39,12 +39,12 @@ impl Shared {
     }
 
     /// Whether a heartbeat shows that its sender's class is [`ConfigClass::Same`]. The digest decides if the sender
-    /// reports no class, or knows a different reference configuration.
+    /// knows a different reference configuration.
     pub(crate) fn reports_in_sync(&self, beat: &Heartbeat) -> bool {
         let Some(reference) = self.consistency.reference else { return true };
 
         let is_informed = beat.reference.is_some_and(|it| it.digest == reference.digest);
-        beat.in_sync.filter(|_| is_informed).unwrap_or(beat.digest == reference.digest)
+        if is_informed { beat.in_sync } else { beat.digest == reference.digest }
     }
 
     /// Whether `node` is known to be in sync. A peer's report does not count if the peer lacks a running master's
@@ -90,10 +90,5 @@ impl Shared {
         }
         let scan = self.consistency.last_scan.as_ref().filter(|_| self.config.scanned);
         scan.is_some_and(|scan| !scan.problems.is_empty())
-    }
-
-    /// Whether a peer runs release 0.2.0 or earlier, which only compares digests with the reference configuration.
-    pub(crate) fn compares_only_digests(&self, node: NodeId) -> bool {
-        self.live_beat(node).is_some_and(|beat| beat.in_sync.is_none())
     }
 }

@@ -26,7 +26,6 @@ impl Node {
             Obstacle::Check if shared.is_peer_stopping(node) => "is stopping".into(),
             Obstacle::Check => match self.failing(group, node) {
                 Some(failure) => format!("is failing check {}", failure.description),
-                // A peer on an earlier release reports a stop in the same way.
                 None => "has not passed its fatal checks yet, or is stopping".into(),
             },
             Obstacle::Standing(Standing::Maintenance) => "is in maintenance".into(),

@@ -85,7 +85,7 @@ impl Observer {
         }
         if let Answer::Heartbeat(answer) = answer {
             if view.lists.is_none_or(|(_, send)| send < answer.send.0) {
-                view.lists = Some((Lists::of(config, answer.membership.as_ref()), answer.send.0));
+                view.lists = Some((Lists::of(config, Some(&answer.membership)), answer.send.0));
             }
             eligibility.answered[from] = eligibility.answered[from].max(asked);
             eligibility.received_reference = eligibility.received_reference.max(answer.reference);
