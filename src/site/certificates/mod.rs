@@ -41,7 +41,7 @@ pub(crate) struct Survey {
     pub(crate) expiring: Vec<String>,
     /// The same warnings for the certificates that a check reports.
     pub(crate) expiring_with_check: Vec<String>,
-    /// The names of the expired certificates that every release examines; `None` unless the list is complete. A peer takes
+    /// The expired certificates, with one name for each; `None` unless the list is complete. A peer takes
     /// every other certificate for valid.
     pub(crate) expired: Option<Vec<String>>,
     /// The known results, which the nodes compare.
@@ -58,8 +58,8 @@ type Checked = (u16, Option<String>);
 struct Handshake<'a> {
     listener: &'a Listener,
     name: Option<String>,
-    /// Whether release 0.4.0 makes this handshake too. It assumes that a peer lists no other certificate as expired.
-    is_in_every_release: bool,
+    /// Whether an expired certificate is reported in [`Survey::expired`].
+    is_listable: bool,
     response: Option<Presented>,
     /// Whether a limit for each client may have prevented a response.
     was_rejected: bool,
@@ -182,7 +182,7 @@ async fn read_counted(handshakes: &mut [Handshake<'_>], local: &[IpAddr], turns:
 
 fn expired(handshakes: &[Handshake<'_>]) -> Vec<String> {
     let expired = handshakes.iter().filter(|handshake| {
-        handshake.is_in_every_release && handshake.state() == Some(CertificateState::Expired)
+        handshake.is_listable && handshake.state() == Some(CertificateState::Expired)
     });
     expired.map(Handshake::label).collect()
 }
@@ -268,7 +268,7 @@ impl Survey {
 
 impl<'a> Handshake<'a> {
     fn new(listener: &'a Listener, name: Option<String>) -> Self {
-        Self { listener, name, is_in_every_release: false, response: None, was_rejected: false }
+        Self { listener, name, is_listable: false, response: None, was_rejected: false }
     }
 
     fn is_counted(&self) -> bool {

@@ -7,8 +7,8 @@ use vipward_discovery::{HTTPS_PORT, Listener, Protocol};
 
 use super::{Checked, Handshake};
 
-/// How many certificates every release examines without a check.
-const MAX_IN_EVERY_RELEASE: usize = 64;
+/// How many certificates without a check can be in [`super::Survey::expired`].
+const MAX_LISTABLE: usize = 64;
 
 /// The handshakes without their responses. Those that reach a further certificate come first.
 pub(super) fn handshakes<'a>(
@@ -16,7 +16,7 @@ pub(super) fn handshakes<'a>(
     further: &'a [Listener],
     checked: &[Checked],
 ) -> Vec<Handshake<'a>> {
-    let mut planned = in_every_release(own, checked);
+    let mut planned = listable(own, checked);
     let mut other_names = Vec::new();
 
     for listener in distinct(own.iter().chain(further)) {
@@ -66,7 +66,10 @@ fn distinct<'a>(all: impl Iterator<Item = &'a Listener>) -> Vec<&'a Listener> {
 }
 
 /// One handshake for each of [`listeners`] that has no check.
-fn in_every_release<'a>(own: &'a [Listener], checked: &[Checked]) -> Vec<Handshake<'a>> {
+///
+/// Only for 0.6.0 peers: they compare their list of expired certificates with this node's, and take every unlisted one
+/// for valid. Both nodes must therefore list the same names.
+fn listable<'a>(own: &'a [Listener], checked: &[Checked]) -> Vec<Handshake<'a>> {
     let unchecked = listeners(own).into_iter().filter_map(|reduced| {
         let name =
             server_name(&reduced).filter(|name| name.parse::<IpAddr>().is_err()).map(str::to_owned);
@@ -76,10 +79,9 @@ fn in_every_release<'a>(own: &'a [Listener], checked: &[Checked]) -> Vec<Handsha
 
         let listener =
             own.iter().find(|listener| listener.is_tcp() && listener.address == reduced.address)?;
-        (!has_check)
-            .then(|| Handshake { is_in_every_release: true, ..Handshake::new(listener, name) })
+        (!has_check).then(|| Handshake { is_listable: true, ..Handshake::new(listener, name) })
     });
-    unchecked.take(MAX_IN_EVERY_RELEASE).collect()
+    unchecked.take(MAX_LISTABLE).collect()
 }
 
 /// For each certificate, a TLS listener that is reduced to one site with that certificate.

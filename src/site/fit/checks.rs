@@ -10,7 +10,7 @@ use vipward_manifest::toml_string;
 use vipward_sys::clock;
 use vipward_sys::http::HttpTarget;
 
-use super::request::{BAD_REQUEST, Request, TIMEOUT};
+use super::request::{Request, TIMEOUT};
 use super::{Subject, may_speak_http};
 use crate::blocking::block_on;
 use crate::site::certificates;
@@ -244,23 +244,15 @@ impl Subject<'_> {
         self.in_time(requests).find(|it| it.send(address, Some(page)).is_ok())
     }
 
-    /// The first malformed request that the load balancer rejects. A custom error page may change the status, which the
-    /// request then lists, because release 0.5.0 accepts no other. A server error shows that the page needs a backend.
+    /// The first malformed request that the load balancer rejects. A custom error page may change the status.
+    /// A server error shows that the page needs a backend.
     pub(super) fn first_rejected(
         &self,
         requests: Vec<Request>,
         address: SocketAddr,
     ) -> Option<Request> {
-        self.in_time(requests).find_map(|request| {
-            match request.send_within(TIMEOUT, address, None) {
-                Ok(BAD_REQUEST) => Some(request),
-                Ok(status @ 300..500) => Some(Request {
-                    status: [&request.status[..], &[status..=status]].concat(),
-                    ..request
-                }),
-                Ok(_) | Err(_) => None,
-            }
-        })
+        self.in_time(requests)
+            .find(|request| matches!(request.send_within(TIMEOUT, address, None), Ok(300..500)))
     }
 
     pub(super) fn in_time(&self, requests: Vec<Request>) -> impl Iterator<Item = Request> {

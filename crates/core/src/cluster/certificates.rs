@@ -26,7 +26,7 @@ type Outcome = (Arc<str>, CertificateState);
 /// The certificates of this node's load balancer.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Certificates {
-    /// The expired ones among those that every release examines; `None` while they are unknown.
+    /// The expired ones, with one name for each; `None` while they are unknown.
     pub(crate) expired: Option<Arc<[Arc<str>]>>,
     pub(crate) files: CertificateList,
     handshakes: Handshakes,
