@@ -170,10 +170,10 @@ pub(super) enum Command {
         /// Print JSON.
         #[arg(long)]
         json: bool,
-        /// For the systemd unit: send SIGHUP to this process if the daemon is too old to support this command.
-        #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]
-        #[arg(conflicts_with_all = ["dry_run", "json"])]
-        fallback_pid: Option<i32>,
+        // Only for 0.6.0 peers: an upgrade without a package may keep their unit.
+        /// Ignored. The systemd unit of 0.6.0 passes this option.
+        #[arg(long = "fallback-pid", value_name = "PID")]
+        _fallback_pid: Option<u32>,
         #[command(flatten)]
         daemon: SocketArgs,
     },

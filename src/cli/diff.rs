@@ -45,7 +45,7 @@ fn describe_classes(status: &StatusDocument, peer: &str) -> Vec<String> {
     own.into_iter().chain(peer).collect()
 }
 
-/// The `advice` is the daemon's. An earlier release has none.
+/// The `advice` is the daemon's.
 fn describe_class(node: &str, standing: &str, advice: Option<&str>) -> String {
     let class = match standing {
         "quarantined" => format!("{node} is outdated, and therefore quarantined"),

@@ -180,8 +180,8 @@ pub fn main() -> ExitCode {
             exit_or_report(block_on(tune::tune(&daemon.socket(), json)))
         }
         Command::Drill { what } => drill::run(what),
-        Command::Reload { dry_run, json, fallback_pid, daemon } => {
-            exit_or_report(block_on(reload::reload(&daemon, dry_run, json, fallback_pid)))
+        Command::Reload { dry_run, json, daemon, .. } => {
+            exit_or_report(block_on(reload::reload(&daemon, dry_run, json)))
         }
         Command::Wait { timeout, allowed, json, daemon } => {
             exit_or_report(block_on(wait::wait(&daemon, timeout, allowed, json)))

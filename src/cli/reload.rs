@@ -1,21 +1,14 @@
 //! `vipward reload`: makes the daemon reload its configuration, and reports the result.
 
-use rustix::process::{Pid, Signal, kill_process};
 use vipward_admin::api::{Client, KeyChangeDocument, ReloadCommand};
 use vipward_config as config;
 
 use super::operator::{is_no_daemon, report_client_error};
 use super::{DEFAULT_CONFIG, Exit, SocketArgs, print};
 
-pub(super) async fn reload(
-    daemon: &SocketArgs,
-    dry_run: bool,
-    json: bool,
-    fallback_pid: Option<i32>,
-) -> Exit {
+pub(super) async fn reload(daemon: &SocketArgs, dry_run: bool, json: bool) -> Exit {
     let result = match Client::new(&daemon.socket()).reload(ReloadCommand { dry_run }).await {
-        Ok(Some(result)) => result,
-        Ok(None) => return reload_older_daemon(fallback_pid.and_then(Pid::from_raw)),
+        Ok(result) => result,
         Err(error) => {
             let exit = report_client_error(&error);
             if is_no_daemon(&error) && daemon.known_socket().is_none() {
@@ -46,24 +39,6 @@ pub(super) async fn reload(
     for problem in result.problems.iter().chain([&result.message]) {
         print::err(format_args!("error: {problem}"));
     }
-    Exit::Failed
-}
-
-/// Handles a daemon that has not been restarted since an upgrade, and reloads only on SIGHUP.
-fn reload_older_daemon(pid: Option<Pid>) -> Exit {
-    let older = "the running daemon is older than this program";
-    let reason = match pid.map(|pid| kill_process(pid, Signal::HUP)) {
-        Some(Ok(())) => {
-            print::err(format_args!(
-                "warning: {older}, so it was sent SIGHUP; `sudo vipward status` shows whether it refused the file"
-            ));
-            return Exit::Done;
-        }
-        Some(Err(error)) => format!("sending it SIGHUP failed: {error}"),
-        None => "it reloads only on SIGHUP".to_owned(),
-    };
-
-    print::err(format_args!("error: {older}, and {reason}; restart it to finish the upgrade"));
     Exit::Failed
 }
 

@@ -87,8 +87,7 @@ fn page(document: &TuningDocument) -> String {
     }
     text.push('\n');
     for node in untold {
-        let _ =
-            writeln!(text, "{node} reported no statistics: it is down, or runs an earlier version");
+        let _ = writeln!(text, "{node} reported no statistics: it is down or unreachable");
     }
 
     if changes {

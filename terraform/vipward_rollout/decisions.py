@@ -370,11 +370,9 @@ def successors(cluster: Cluster, seen: Observation, node: str) -> dict[Group, st
     return found
 
 
-def trial_options(seen: Observation, files: Files | None) -> list[str]:
+def trial_options(files: Files | None) -> list[str]:
     """The options of the switchover that lets a new node serve. Only the image's files may differ from the master's."""
-    if files != "image":
-        return []
-    return ["--accept-drift" if all(status.can_accept_drift for status in seen.statuses.values()) else "--force"]
+    return ["--accept-drift"] if files == "image" else []
 
 
 def faulty_successors(cluster: Cluster, seen: Observation, node: str) -> dict[Group, str]:

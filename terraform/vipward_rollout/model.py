@@ -117,8 +117,6 @@ class Status:
     drain_seconds: int
     # For each peer, a check or certificate that fails there but not on this node, as the predicate of a sentence.
     own_failures: dict[str, str]
-    # Whether the daemon supports `switchover --accept-drift`, which came with the field `verdict.commands`, after 0.5.0.
-    can_accept_drift: bool = False
 
 
 @dataclass(frozen=True)

@@ -192,7 +192,6 @@ def summarize(status: Json) -> Json:
         "standing": status["standing"],
         "votes": has_quorum and status["muted_ms"] == 0 and status["standing"] != "joining",
         "has_drifted": (status["reference"] or {}).get("consistent") is False,
-        "can_accept_drift": all("commands" in (group["verdict"] or {}) for group in status["groups"]),
         "defect": defect(status),
         "reachable_peers": [peer["name"] for peer in status["peers"] if any(link["up"] for link in peer["links"])],
         "own_failures": {peer["name"]: peer["own_failure"] for peer in status["peers"] if peer.get("own_failure")},

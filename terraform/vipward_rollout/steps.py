@@ -215,7 +215,7 @@ class Rollout:
             for group, successor in successors.items():
                 if seen.master(group) != successor:
                     has_switched = True
-                    self.switch_over(group, successor, *decisions.trial_options(self.nodes.observe(), self.files))
+                    self.switch_over(group, successor, *decisions.trial_options(self.files))
                 if group.has_probe:
                     self.require_probe(group, successor)
             for successor in sorted(set(successors.values())):

@@ -1,8 +1,5 @@
 //! `vipward reload`: its result, its dry run, and how it finds the daemon.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::os::unix::net::UnixListener;
-
 use serde_json::{Value, json};
 
 use crate::fixture::{Cluster, Plan, Process, Ran, WITNESS, vipward, vipward_with, wait_until};
@@ -106,33 +103,13 @@ fn in_a_systemd_unit_the_daemon_is_found_whatever_the_file_contains() {
     }
 }
 
-/// Runs `vipward reload` against a socket that responds as earlier releases do to any unknown route.
-fn reload_older_daemon(options: &[&str]) -> Ran {
-    let directory = tempfile::tempdir().unwrap();
-    let socket = directory.path().join("admin.sock");
-    let listener = UnixListener::bind(&socket).unwrap();
-    let older = std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        BufReader::new(&stream).read_until(b'}', &mut Vec::new()).unwrap();
-        stream.write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").unwrap();
-        stream
-    });
-    let ran = vipward(["reload", "--socket", socket.to_str().unwrap()].iter().chain(options));
-    assert!(ran.sentence().contains("older") && ran.sentence().contains("SIGHUP"), "{ran:?}");
-    older.join().unwrap();
-    ran
-}
-
+/// Only for 0.6.0 peers: their unit may stay installed.
 #[test]
-fn an_older_daemon_is_reported_with_the_remedy() {
-    reload_older_daemon(&[]).exits(1);
-}
-
-#[test]
-fn the_systemd_unit_reloads_an_older_daemon_with_sighup() {
+fn the_option_of_the_previous_systemd_unit_is_ignored() {
     let mut cluster = Cluster::settled();
     edit(&mut cluster, "lb-a = 200", "lb-a = 150");
     let pid = cluster.node(0).id().to_string();
-    reload_older_daemon(&["--fallback-pid", &pid]).exits(0);
+
+    cluster.ask(0, &["reload", "--fallback-pid", &pid]).exits(0);
     wait_until("the new priority applies", || priority(&cluster) == 150);
 }

@@ -103,7 +103,7 @@ class World:
         self.machines = {name: self.new_machine() for name in names}
         self.arbiter_problem, self.probe_state = None, None
         self.other_changes, self.has_stale_alarm, self.untracked = [], False, set()
-        self.previous_release, self.switchover_options = set(), []
+        self.switchover_options = []
         # The caller's resources that change with an instance, and whether one of them has `create_before_destroy`.
         self.followers, self.creates_first = [], False
         # The KMS key and the value of each version of the cluster key's parameter. None denies access.
@@ -355,7 +355,6 @@ class World:
             "standing": machine.standing,
             "votes": True,
             "has_drifted": machine.files != self.reference(),
-            "can_accept_drift": name not in self.previous_release,
             "defect": "fails a check" if machine.files == FAILS_CHECK else None,
             "reachable_peers": [peer for peer in self.running() if peer != name],
             "own_failures": {
@@ -414,8 +413,7 @@ class World:
     def switch_over(self, _name, group, to, options):
         old, new = self.machines[self.masters[group]], self.machines[to]
         self.switchover_options.append(options)
-        is_unsupported = "--accept-drift" in options and self.masters[group] in self.previous_release
-        if is_unsupported or new.standing != "ready" or (new.files != old.files and not options):
+        if new.standing != "ready" or (new.files != old.files and not options):
             raise Failure("the switchover was refused")
         old.connections, new.connections = 8, 0
         self.masters[group] = to

@@ -293,13 +293,10 @@ class Replacement(unittest.TestCase):
         self.assertIn("switchover was refused", world.replace("master"))
         self.assertEqual(world.served, {"old"})
 
-    def test_new_files_are_tried_without_force_unless_a_node_runs_the_previous_release(self):
-        for previous_release, option in ((set(), "--accept-drift"), ({"lb-a"}, "--force"), ({"witness"}, "--force")):
-            with self.subTest(previous_release):
-                world = with_image("new")
-                world.previous_release = previous_release
-                self.assertEqual(world.replace(), "")
-                self.assertEqual([options for options in world.switchover_options if options], [[option]])
+    def test_new_files_are_tried_without_force(self):
+        world = with_image("new")
+        self.assertEqual(world.replace(), "")
+        self.assertEqual([options for options in world.switchover_options if options], [["--accept-drift"]])
 
     def test_a_new_node_from_an_earlier_run_passes_wait_before_it_gets_clients(self):
         world = with_image("new")

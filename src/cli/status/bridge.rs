@@ -14,9 +14,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
         );
     }
 
-    // An earlier daemon reports only `draining`, which is also the first of `drains`.
-    let drains = status.draining.iter().chain(status.drains.iter().skip(1));
-    for DrainingDocument { node, connections, left_s, unlimited } in drains {
+    for DrainingDocument { node, connections, left_s, unlimited } in &status.drains {
         let limit = if *unlimited { "no time limit".to_owned() } else { format!("{left_s} s") };
         lines.push(format!("{node}: {connections} connections left, {limit}"));
     }

@@ -8,28 +8,59 @@ pub(in crate::cli) fn document(partial: &Value) -> StatusDocument {
     let mut status = partial.clone();
     fill(
         &mut status,
-        json!({"cluster": "-", "node": "-", "version": "-", "standing": "-", "digest": "-",
-        "groups": [], "peers": [], "checks": [], "alarms": [], "preflight": {}}),
+        json!({"cluster": "-", "node": "-", "links": [], "version": "-", "boot": "", "standing": "-", "muted_ms": 0,
+        "digest": "-", "reboot_warnings": [], "groups": [], "pending": [], "peers": [], "checks": [], "preflight": {},
+        "alarms": [], "cloud": "", "remarks": [], "site_warnings": [], "bridges": [], "drains": []}),
     );
-    fill(&mut status["preflight"], json!({"ok": true, "problems": []}));
+    fill(
+        &mut status["preflight"],
+        json!({"ok": true, "problems": [], "unproven": [], "warnings": []}),
+    );
     fill(&mut status["reference"], json!({"digest": "-", "version": "-"}));
     fill(&mut status["last_failover"], json!({"group": "-", "term": 0}));
 
+    let verdict = || json!({"clearance": "granted", "commands": [], "able": []});
+    fill(&mut status["verdict"], verdict());
     for group in items(&mut status["groups"]) {
-        fill(group, json!({"role": "-", "term": 0, "lease_left_ms": 0, "addresses": []}));
-        fill(&mut group["verdict"], json!({"able": []}));
-    }
-    for link in items(&mut status["peers"]).flat_map(|peer| items(&mut peer["links"])) {
-        fill(link, json!({"address": "-"}));
-    }
-    for check in items(&mut status["checks"]) {
-        fill(check, json!({"name": "-", "since": "-"}));
-    }
-    for alarm in items(&mut status["alarms"]) {
-        fill(alarm, json!({"since": "-"}));
+        fill(
+            group,
+            json!({"role": "-", "term": 0, "lease_left_ms": 0, "quorum": false, "on_isolation": "", "addresses": []}),
+        );
+        fill(&mut group["verdict"], verdict());
     }
 
+    for peer in items(&mut status["peers"]) {
+        fill(peer, json!({"weakened": false, "alarms": []}));
+        items(&mut peer["links"]).for_each(|link| fill(link, json!({"address": "-"})));
+    }
+    for check in items(&mut status["checks"]) {
+        fill(
+            check,
+            json!({"name": "-", "target": "", "since": "-", "fatal": false, "comparative": false, "runs": true}),
+        );
+    }
+    for alarm in items(&mut status["alarms"]) {
+        fill(alarm, json!({"since": "-", "severity": "", "explained": false}));
+    }
+    fill_lvs(&mut status["lvs"]);
+
     serde_json::from_value(status).unwrap()
+}
+
+fn fill_lvs(lvs: &mut Value) {
+    if lvs.is_null() {
+        return;
+    }
+
+    for side in ["followed", "delivered"] {
+        fill(&mut lvs[side], json!({"standby": "", "standby_uptime_ms": 0, "lags": false}));
+    }
+    for service in items(&mut lvs["services"]) {
+        fill(service, json!({"managed": false, "too_few": false}));
+        for server in items(&mut service["servers"]) {
+            fill(server, json!({"drained": false, "checked": false}));
+        }
+    }
 }
 
 /// Copies the missing keys into `value` if it is an object. Null stays null.

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_of_an_older_daemon_is_shown() {
+    fn the_status_of_the_previous_release_is_shown() {
         for line in read_compat_fixture("status.jsonl").lines() {
             let status = parse(line).unwrap();
             for form in [StatusFormat::Short, StatusFormat::Long] {

@@ -48,7 +48,6 @@ fn describe(group: &GroupDocument, probe: &ProbeDocument) -> String {
             }
         }
         None if is_serving => format!("{url} is unknown: no peer reports a result of its probe"),
-        // A daemon up to 0.5.0 reports only its own state.
         None => {
             let reason =
                 probe.reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));

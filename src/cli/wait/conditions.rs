@@ -103,7 +103,7 @@ pub(super) fn unmet(status: &StatusDocument, waited: Duration, allow_errors: boo
         .collect()
 }
 
-pub(super) fn alarm(status: &StatusDocument, name: &str) -> Option<String> {
+fn alarm(status: &StatusDocument, name: &str) -> Option<String> {
     status.alarms.iter().find(|alarm| alarm.name == name).map(|alarm| alarm.message.clone())
 }
 
@@ -183,15 +183,7 @@ fn missing_clearance(
     allow_errors: bool,
 ) -> Option<(Condition, Option<String>)> {
     let verdict = group.verdict.as_ref()?;
-    let clearance = match &verdict.clearance {
-        Some(clearance) => clearance.parse().unwrap_or(Clearance::AwaitsMaster),
-        // A daemon of an earlier release reports only the level.
-        None if verdict.level == Level::Ok => Clearance::Granted,
-        None if verdict.level == Level::AtRisk && verdict.able.is_empty() => Clearance::Granted,
-        None => Clearance::AwaitsMaster,
-    };
-
-    let condition = match clearance {
+    let condition = match verdict.clearance.parse().unwrap_or(Clearance::AwaitsMaster) {
         Clearance::Granted => return None,
         Clearance::AwaitsChecks if allow_errors => return None,
         Clearance::AwaitsChecks => Condition::Checks,
@@ -327,13 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_level_decides_only_for_a_daemon_without_a_clearance() {
-        let at_risk = || ("/groups/0/verdict/level", json!("at-risk"));
-        let no_standbys = ("/groups/0/verdict/able", json!([]));
-
-        assert_eq!(unmet_with(&[at_risk()]), []);
-        assert_eq!(unmet_with(&[(CLEARANCE, Value::Null)]), []);
-        assert_eq!(unmet_with(&[(CLEARANCE, Value::Null), at_risk()]), [Condition::Master]);
-        assert_eq!(unmet_with(&[(CLEARANCE, Value::Null), at_risk(), no_standbys]), []);
+    fn the_level_does_not_override_the_clearance() {
+        assert_eq!(unmet_with(&[("/groups/0/verdict/level", json!("at-risk"))]), []);
     }
 }

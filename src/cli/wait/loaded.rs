@@ -14,7 +14,7 @@ use vipward_admin::api::{Client, ClientError};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::{Load, LoadedBy, Locator, printable};
 
-use super::conditions::{self, Condition, Unmet};
+use super::conditions::{Condition, Unmet};
 use crate::site::config_test::ConfigTest;
 use crate::site::{error_log, file_list, may_need_reload};
 
@@ -28,10 +28,7 @@ pub(super) async fn unmet(client: &Client, time_limit: Duration) -> Option<Unmet
 }
 
 async fn problem(client: &Client) -> Result<Option<String>, ClientError> {
-    let Some(unloaded) = client.unloaded().await? else {
-        // An older daemon does not list the files.
-        return Ok(conditions::alarm(&client.status().await?, "config-unapplied"));
-    };
+    let unloaded = client.unloaded().await?;
     let Some(locator) = Locator::new(unloaded.pid_file, unloaded.container_mount) else {
         return Ok(None);
     };

@@ -18,7 +18,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 pub(super) async fn test(client: &Client) -> (Vec<Unmet>, Vec<String>) {
     let (mut failures, mut notes) = (Vec::new(), Vec::new());
     match timeout(TIME_LIMIT, client.local_probes()).await {
-        Ok(Ok(Some(findings))) => {
+        Ok(Ok(findings)) => {
             for CheckFinding { severity, message } in findings {
                 if severity == FindingSeverity::Error {
                     failures.push(format!("{message}; {ALLOW_ERRORS_HINT}"));
@@ -27,7 +27,6 @@ pub(super) async fn test(client: &Client) -> (Vec<Unmet>, Vec<String>) {
                 }
             }
         }
-        Ok(Ok(None)) => notes.push("the daemon is too old to test the probe locally".to_owned()),
         Ok(Err(error)) => failures.push(error.to_string()),
         Err(_) => failures.push("the local probe did not finish in time".to_owned()),
     }

@@ -202,7 +202,6 @@ impl Transaction<'_> {
 
 async fn reload_daemon(client: &Client) -> Result<()> {
     let result = client.reload(ReloadCommand { dry_run: false }).await?;
-    let result = result.ok_or_else(|| anyhow!("the running daemon is too old; restart it"))?;
 
     ensure!(result.accepted, "the daemon refused the file: {}", result.problems.join("; "));
     Ok(())

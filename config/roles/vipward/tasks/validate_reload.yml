@@ -3,7 +3,7 @@
   ansible.builtin.stat: {path: /run/vipward/admin.link}
   register: vipward_socket_link
 
-# `vipward reload --dry-run` reads only the installed file. Releases before 0.3.0 respond with 404.
+# `vipward reload --dry-run` reads only the installed file.
 - name: Ask the daemon whether it would reload vipward.toml
   ansible.builtin.uri:
     unix_socket: "{{ vipward_socket_link.stat.lnk_source | default(vipward_inspected.settings.admin.socket) }}"
@@ -13,12 +13,10 @@
     body_format: json
     body: {step: validate, text: "{{ lookup('ansible.builtin.file', vipward_config) }}"}
     return_content: true
-    status_code: [200, 404]
   register: vipward_validation
   check_mode: false
 
 - name: Refuse the changes that the role cannot make
-  when: vipward_validation.status == 200
   vars:
     vipward_reload: "{{ vipward_validation.content | from_json }}"
   block:

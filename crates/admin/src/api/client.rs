@@ -154,24 +154,17 @@ impl Client {
     }
 
     /// Makes the daemon reload its configuration, and returns the result, whether or not the file was accepted.
-    /// Returns `None` if the daemon is too old to support the request.
     ///
     /// # Errors
     ///
     /// [`ClientError`]; `Refused` if the daemon does not report a result.
-    pub async fn reload(
-        &self,
-        command: ReloadCommand,
-    ) -> Result<Option<ReloadDocument>, ClientError> {
+    pub async fn reload(&self, command: ReloadCommand) -> Result<ReloadDocument, ClientError> {
         let body = serde_json::to_vec(&command).map_err(|error| self.unexpected(&error))?;
         let time_limit = RELOAD_TIMEOUT + RESPONSE_TIMEOUT;
         let (answer, _driver) = self.exchange(Method::POST, "/v1/reload", body, time_limit).await?;
         let status = answer.status();
-        if status == StatusCode::NOT_FOUND {
-            return Ok(None);
-        }
         let bytes = self.read(answer.into_body()).await?;
-        serde_json::from_slice(&bytes).map(Some).map_err(|error| match status == StatusCode::OK {
+        serde_json::from_slice(&bytes).map_err(|error| match status == StatusCode::OK {
             true => self.unexpected(&error),
             false => self.refused(status, &bytes),
         })
@@ -197,36 +190,27 @@ impl Client {
     /// [`ClientError`]; `Refused` has the reason.
     pub async fn sync(&self, request: &SyncRequest) -> Result<Vec<u8>, ClientError> {
         let body = serde_json::to_vec(request).map_err(|error| self.unexpected(&error))?;
-        let response = self.request_if_supported(Method::POST, "/v1/sync", body).await?;
-
-        let older =
-            "the running daemon is older than this program; restart it to finish the upgrade";
-        response.map(Into::into).ok_or_else(|| ClientError::Refused(older.to_owned()))
+        Ok(self.slow_request(Method::POST, "/v1/sync", body).await?.into())
     }
 
-    /// Fetches the paths of the compared files that the load balancer has not loaded. Returns `None` if the daemon is
-    /// too old to support the request.
+    /// Fetches the paths of the compared files that the load balancer has not loaded.
     ///
     /// # Errors
     ///
     /// [`ClientError`].
-    pub async fn unloaded(&self) -> Result<Option<UnloadedDocument>, ClientError> {
-        let response = self.request_if_supported(Method::GET, "/v1/unloaded", Vec::new()).await?;
-        let paths = response.map(|bytes| serde_json::from_slice(&bytes));
-        paths.transpose().map_err(|error| self.unexpected(&error))
+    pub async fn unloaded(&self) -> Result<UnloadedDocument, ClientError> {
+        let bytes = self.slow_request(Method::GET, "/v1/unloaded", Vec::new()).await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
-    /// Lets the daemon run all its tests of the local load balancer; a 0.5.0 daemon only sends the probes' requests.
-    /// Returns `None` if the daemon is too old for that too.
+    /// Lets the daemon run all its tests of the local load balancer.
     ///
     /// # Errors
     ///
     /// [`ClientError`].
-    pub async fn local_probes(&self) -> Result<Option<Vec<CheckFinding>>, ClientError> {
-        let response =
-            self.request_if_supported(Method::GET, "/v1/local-probes?all=true", Vec::new()).await?;
-        let findings = response.map(|bytes| serde_json::from_slice(&bytes));
-        findings.transpose().map_err(|error| self.unexpected(&error))
+    pub async fn local_probes(&self) -> Result<Vec<CheckFinding>, ClientError> {
+        let bytes = self.slow_request(Method::GET, "/v1/local-probes?all=true", Vec::new()).await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
     /// Fetches the predicted effect of each failure in `group`, by default the least healthy group.
@@ -346,23 +330,14 @@ impl Client {
         self.read(answer.into_body()).await
     }
 
-    /// Sends a request that may wait for a scan or a peer. Returns `None` if the daemon lacks the route.
-    async fn request_if_supported(
+    /// Sends a request that may wait for a scan or a peer.
+    async fn slow_request(
         &self,
         method: Method,
         path: &str,
         body: Vec<u8>,
-    ) -> Result<Option<Bytes>, ClientError> {
-        let (answer, _driver) =
-            self.exchange(method, path, body, DIFF_TIMEOUT + RESPONSE_TIMEOUT).await?;
-        let status = answer.status();
-        let bytes = self.read(answer.into_body()).await?;
-
-        match status {
-            StatusCode::OK => Ok(Some(bytes)),
-            StatusCode::NOT_FOUND => Ok(None),
-            _ => Err(self.refused(status, &bytes)),
-        }
+    ) -> Result<Bytes, ClientError> {
+        self.request(method, path, body, DIFF_TIMEOUT + RESPONSE_TIMEOUT).await
     }
 
     async fn read(&self, body: Incoming) -> Result<Bytes, ClientError> {

@@ -1,7 +1,7 @@
 //! The JSON document of `vipward status --json`. Its keys are a stable interface, and all are always written.
 //!
-//! The command line also parses the documents of older and newer daemons. A new field therefore needs
-//! `#[serde(default)]`, and enumerated values are strings so that unknown ones parse.
+//! The command line also parses the documents of the previous and the next release. A new field therefore needs
+//! `#[serde(default)]` for one release, and enumerated values are strings so that unknown ones parse.
 
 mod bridge;
 mod conversion;
@@ -28,43 +28,35 @@ pub struct StatusDocument {
     /// This node's name.
     pub node: String,
     /// This node's address on each link.
-    #[serde(default)]
     pub links: Vec<String>,
     /// The daemon's version.
     pub version: String,
     /// The daemon's boot ID, new at every start.
-    #[serde(default)]
     pub boot: String,
     /// The health status of the least healthy group.
-    #[serde(default)]
     pub verdict: Option<VerdictDocument>,
     /// This node's eligibility to become master: `joining`, `probation`, `ready`, `quarantined` or `maintenance`.
     pub standing: String,
     /// The reason and the fix, if this node cannot become master or ranks behind other candidates.
     pub standing_reason: Option<String>,
     /// The time until this node may vote. A restarted daemon must wait briefly before voting.
-    #[serde(default)]
     pub muted_ms: u64,
     /// This node's configuration digest.
     pub digest: String,
     /// The reference configuration. The master sets it, and the other nodes are compared with it.
-    #[serde(default)]
     pub reference: Option<ReferenceDocument>,
     /// The load balancers that may become master now, but would be quarantined (excluded from elections) after their
     /// next reboot.
-    #[serde(default)]
     pub reboot_warnings: Vec<RebootWarningDocument>,
     /// The groups, in configuration order. Groups added by a reload come last.
     pub groups: Vec<GroupDocument>,
     /// New groups and addresses that this node does not serve yet.
-    #[serde(default)]
     pub pending: Vec<PendingDocument>,
     /// All other nodes, in configuration order.
     pub peers: Vec<PeerDocument>,
     /// This node's health checks.
     pub checks: Vec<CheckDocument>,
     /// The fatal health checks that fail on this node, and why. Includes vipward's built-in checks.
-    #[serde(default)]
     pub failing: Option<String>,
     /// Whether this node can make the API calls that a failover requires.
     pub preflight: PreflightDocument,
@@ -72,31 +64,23 @@ pub struct StatusDocument {
     pub alarms: Vec<AlarmDocument>,
     /// `simulated` with the simulated cloud provider. In every other case the value is `aws`, even if the cluster does
     /// not run on AWS.
-    #[serde(default)]
     pub cloud: String,
     /// Notes about the `[consistency]` settings, such as a pattern that matches no file.
-    #[serde(default)]
     pub remarks: Vec<String>,
     /// Where `vipward.toml` does not fit this node's load balancer or network, such as a port that is not
     /// bridged. Also responses and certificates that pass, but suggest a problem.
-    #[serde(default)]
     pub site_warnings: Vec<String>,
     /// The state of LVS in this node's kernel.
-    #[serde(default)]
     pub lvs: Option<LvsDocument>,
     /// The active drill.
-    #[serde(default)]
     pub drill: Option<ActiveDrillDocument>,
     /// The state of each `seamless` group's bridge on this node. A bridge is a tunnel that passes new connections to a
     /// standby if the master's load balancer fails.
-    #[serde(default)]
     pub bridges: Vec<BridgeDocument>,
     /// The standbys that still have open client connections, such as a former master after a switchover. Only the
     /// master reports this list.
-    #[serde(default)]
     pub drains: Vec<DrainingDocument>,
     /// The entry of `drains` with the most connections.
-    #[serde(default)]
     pub draining: Option<DrainingDocument>,
     /// The last failover or switchover that this node has observed since its daemon started.
     pub last_failover: Option<FailoverDocument>,
@@ -126,11 +110,9 @@ pub struct VerdictDocument {
     pub level: String,
     /// The node that serves the VIPs; null unless the level is `ok` or `at-risk`. It can differ from the master, for
     /// example while a new master's claims fail.
-    #[serde(default)]
     pub served_by: Option<String>,
     /// Whether a rolling change may continue: `granted`, or else `awaits-checks`, `awaits-standby` or `awaits-master`.
-    #[serde(default)]
-    pub clearance: Option<String>,
+    pub clearance: String,
     /// The health status as text.
     pub sentence: String,
     /// The reasons for the health status.
@@ -139,7 +121,6 @@ pub struct VerdictDocument {
     #[serde(rename = "do")]
     pub remedy: Vec<String>,
     /// The vipward commands that the suggested actions name, in the same order.
-    #[serde(default)]
     pub commands: Vec<CommandDocument>,
     /// Advice on what the operator should leave alone, such as "do not move the VIPs by hand".
     pub safe: Option<String>,
@@ -171,7 +152,6 @@ pub struct SuccessorDocument {
     /// check fails), `joining`, `quarantined`, `maintenance`, `membership-change`, `stopping`, `reserved` (the master
     /// is restarting and keeps its role), `no-quorum`, or `preflight` (the node would be elected, but may be unable to
     /// move the VIPs).
-    #[serde(default)]
     pub obstacle: Option<String>,
     /// Why the node cannot take over. Prefix the text with the node's name to get a full sentence.
     pub why: Option<String>,
@@ -180,7 +160,6 @@ pub struct SuccessorDocument {
     pub remedy: Option<String>,
     /// Why a planned move to the node requires `--force`: a comparative check, a certificate or a link that is worse than the
     /// master's. Prefix the text with the node's name to get a full sentence.
-    #[serde(default)]
     pub defect: Option<String>,
 }
 
@@ -208,10 +187,8 @@ pub struct ReferenceDocument {
     pub consistent: Option<bool>,
     /// If the node differs from the master, which of the two has changed since they were last the same: `node`,
     /// `master` or `both`. Null if that is unknown.
-    #[serde(default)]
     pub changed: Option<String>,
     /// What to do about the differences, if this node is not in sync.
-    #[serde(default)]
     pub advice: Option<String>,
 }
 
@@ -235,25 +212,18 @@ pub struct GroupDocument {
     /// This node's priority minus the weights of its failing checks.
     pub effective_priority: Option<u8>,
     /// Whether a majority of voters is reachable.
-    #[serde(default)]
     pub quorum: bool,
     /// Set while the master's daemon is restarting and the other nodes reserve its role.
-    #[serde(default)]
     pub held: Option<ReservationDocument>,
     /// What this node does with the VIPs if it loses quorum as master: `hold` (keep) or `release`.
-    #[serde(default)]
     pub on_isolation: String,
     /// The state of the arbiter, which is the tiebreaker record in S3 or DynamoDB.
-    #[serde(default)]
     pub arbiter: Option<ArbiterDocument>,
     /// The group's health status.
-    #[serde(default)]
     pub verdict: Option<VerdictDocument>,
     /// The result of this node's test requests to the VIP.
-    #[serde(default)]
     pub probe: Option<ProbeDocument>,
     /// The last known result of the probe on any node. Null without a probe, or if no node reports a result.
-    #[serde(default)]
     pub tested: Option<TestedDocument>,
     /// The group's VIPs and routes.
     pub addresses: Vec<AddressDocument>,
@@ -268,7 +238,6 @@ pub struct ProbeDocument {
     /// Why the probe fails or its state is unknown.
     pub reason: Option<String>,
     /// The requested URL, without its query.
-    #[serde(default)]
     pub url: Option<String>,
 }
 
@@ -349,41 +318,31 @@ pub struct PeerDocument {
     pub digest: Option<String>,
     /// Whether the peer is in sync: it would serve what the master serves. Null if that is unknown, as while a file is
     /// unreadable.
-    #[serde(default)]
     pub consistent: Option<bool>,
     /// If the node differs from the master, which of the two has changed since they were last the same: `node`,
     /// `master` or `both`. Null if that is unknown.
-    #[serde(default)]
     pub changed: Option<String>,
     /// What to do about the differences, if the peer is not in sync.
-    #[serde(default)]
     pub advice: Option<String>,
     /// The files outside `consistency.files` that a load balancer uses, and that are not known to be equal on the peer
     /// and on this node.
-    #[serde(default)]
+    #[serde(default)] // Only for 0.6.0 peers: their daemon omits the key.
     pub unequal_inputs: Vec<UnequalInputDocument>,
     /// A check or certificate that fails on the peer, but not on this node. Prefix the text with the peer's name to get
     /// a full sentence.
-    #[serde(default)]
     pub own_failure: Option<String>,
     /// The peer's failing fatal checks, with their reasons, or else a comparative check that is not passing there.
-    #[serde(default)]
     pub failing: Option<String>,
     /// Whether a weighted check of the peer is failing or has not passed yet.
-    #[serde(default)]
     pub weakened: bool,
     /// Whether the peer passes its preflight, which tests the API calls that a failover requires.
-    #[serde(default)]
     pub preflight_ok: Option<bool>,
     /// Why the peer's preflight fails.
-    #[serde(default)]
     pub preflight_reason: Option<String>,
     /// The peer's active alarms; empty if the peer is unreachable, or if its vipward version does not report alarms.
-    #[serde(default)]
     pub alarms: Vec<PeerAlarmDocument>,
     /// Set if connections between this node and the peer can be opened in only one direction. The message gives the
     /// blocked direction, the unreachable address and the fix.
-    #[serde(default)]
     pub one_way: Option<String>,
     /// The links to the peer.
     pub links: Vec<LinkDocument>,
@@ -432,34 +391,23 @@ pub struct CheckDocument {
     /// The check's name.
     pub name: String,
     /// What the check tests, such as a URL or a program. Query strings and program arguments are omitted.
-    #[serde(default)]
     pub target: String,
     /// `passing`, `failing` or `unknown`. A new check is `unknown` until it passes once or fails `fall` times.
     pub state: String,
     /// When the check entered its current state.
     pub since: String,
     /// Why the check's last run failed.
-    #[serde(default)]
     pub reason: Option<String>,
     /// Whether a failure of the check makes this node ineligible to be master.
-    #[serde(default)]
     pub fatal: bool,
     /// Whether a failure of the check counts against this node only while an eligible peer passes it.
-    #[serde(default)]
     pub comparative: bool,
     /// Time since the start of the check's last run, if that run passed.
-    #[serde(default)]
     pub passed_ms_ago: Option<u64>,
     /// False if the check's program cannot be started.
-    #[serde(default = "yes")]
     pub runs: bool,
     /// For an HTTPS check, the expiry time of the most recently received server certificate.
-    #[serde(default)]
     pub certificate_expires: Option<String>,
-}
-
-fn yes() -> bool {
-    true
 }
 
 /// Whether this node can make the API calls that a failover requires.
@@ -473,11 +421,9 @@ pub struct PreflightDocument {
     /// The problems that the preflight found, each with its fix.
     pub problems: Vec<String>,
     /// Cloud write permissions that the preflight could not verify. They do not affect `preflight.ok`.
-    #[serde(default)]
     pub unproven: Vec<String>,
     /// Findings that do not make the preflight fail. A warning reports a skipped test, missing IPv6 connectivity, or a
     /// harmful side effect of moving a VIP to this node.
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 
@@ -492,13 +438,10 @@ pub struct AlarmDocument {
     /// The problem.
     pub message: String,
     /// The urgency: `page`, `ticket` or `note`.
-    #[serde(default)]
     pub severity: String,
     /// Whether a group's health status (`verdict`) already describes the alarm's problem.
-    #[serde(default)]
     pub explained: bool,
     /// The affected group.
-    #[serde(default)]
     pub group: Option<String>,
 }
 

@@ -21,7 +21,6 @@ pub struct ExplainDocument {
     pub back: String,
     /// A warning if `timing.heartbeat_interval` is much longer or shorter than the interval that `vipward tune`
     /// recommends.
-    #[serde(default)]
     pub interval: Option<String>,
 }
 

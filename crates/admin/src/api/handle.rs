@@ -186,8 +186,8 @@ pub struct SwitchoverCommand {
     /// The new master's name; by default the best candidate.
     #[serde(default)]
     pub to: Option<String>,
-    /// Whether to proceed despite configuration drift. Sent only if set, because an earlier daemon rejects the field.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Whether to proceed despite configuration drift.
+    #[serde(default)]
     pub accept_drift: bool,
     /// Whether to override every protection that can be overridden.
     #[serde(default)]

@@ -16,7 +16,6 @@ pub struct SignalsDocument {
     /// The signals (monitored host metrics).
     pub signals: Vec<SignalDocument>,
     /// Warnings about signals that should be available on this machine but are not. Each gives the reason and the fix.
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 

@@ -13,7 +13,6 @@ pub struct TuningDocument {
     pub advice: String,
     /// Whether heartbeats between all nodes have been measured for at least an hour. With less data, `advice` is always
     /// `keep`.
-    #[serde(default = "assume_enough_data")]
     pub enough_data: bool,
     /// The current timing.
     pub now: TimingDocument,
@@ -25,11 +24,6 @@ pub struct TuningDocument {
     pub heard: Vec<HeartbeatStatsDocument>,
     /// The nodes that did not report statistics.
     pub untold: Vec<String>,
-}
-
-/// Earlier daemons always give advice.
-fn assume_enough_data() -> bool {
-    true
 }
 
 /// A heartbeat timing and its effects.

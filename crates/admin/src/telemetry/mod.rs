@@ -10,7 +10,6 @@
 mod group_gauge;
 mod instruments;
 mod log;
-mod log_targets;
 mod metrics;
 mod otlp;
 #[cfg(test)]
@@ -137,7 +136,7 @@ fn filter(level: &str, environment: Option<String>) -> Result<EnvFilter, Telemet
             format!("{others},vipward={ours}")
         }
     };
-    EnvFilter::try_new(log_targets::with_current_paths(&directives))
+    EnvFilter::try_new(&directives)
         .map_err(|error| TelemetryError::Level(directives, error.to_string()))
 }
 

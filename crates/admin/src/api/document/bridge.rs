@@ -13,7 +13,6 @@ pub struct BridgeDocument {
     /// The number of new connections that this node has passed to other nodes since its daemon started.
     pub connections: u64,
     /// The number of open client connections that this standby serves, and that the master forwards to it.
-    #[serde(default)]
     pub serving: u32,
     /// The time since this node last passed a new connection to a different node.
     pub last_used_ms_ago: Option<u64>,
@@ -36,6 +35,5 @@ pub struct DrainingDocument {
     /// configured `drain` time.
     pub left_s: u64,
     /// Whether the master forwards the connections for as long as they stay open.
-    #[serde(default)]
     pub unlimited: bool,
 }

@@ -229,7 +229,7 @@ impl StatusContext<'_> {
             group: self.names.group(verdict.group).to_owned(),
             level: verdict.finding.level().as_str().to_owned(),
             served_by: verdict.finding.served_by().map(|node| self.name(node)),
-            clearance: Some(verdict.clearance.as_str().to_owned()),
+            clearance: verdict.clearance.as_str().to_owned(),
             sentence: verdict.sentence.to_string(),
             why: all(&verdict.why),
             remedy: all(&verdict.remedy),

@@ -65,13 +65,10 @@ pub struct LvsSyncDocument {
     /// The master's name.
     pub master: String,
     /// The standby's name.
-    #[serde(default)]
     pub standby: String,
     /// The time since the standby's daemon started.
-    #[serde(default)]
     pub standby_uptime_ms: u64,
     /// Whether the standby lacks more than a fifth of at least 20 connections, which delays failback and `vipward wait`.
-    #[serde(default)]
     pub lags: bool,
 }
 
@@ -84,10 +81,8 @@ pub struct LvsServiceDocument {
     /// The scheduler that selects a real server.
     pub scheduler: String,
     /// Whether `[[lvs.services]]` declares the service.
-    #[serde(default)]
     pub managed: bool,
     /// Whether the service has fewer than `min_servers` usable real servers.
-    #[serde(default)]
     pub too_few: bool,
     /// New connections per second.
     pub connections_per_second: u64,
@@ -115,13 +110,11 @@ pub struct LvsServerDocument {
     /// null if vipward does not manage the server.
     pub state: Option<String>,
     /// Whether the real server is drained by `vipward lvs drain`.
-    #[serde(default)]
     pub drained: bool,
     /// The connections that a drained server still has through the master. Omitted if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remaining: Option<u32>,
     /// Whether vipward runs health checks for the real server.
-    #[serde(default)]
     pub checked: bool,
     /// Each of the server's checks has passed `rise` times in a row within this many milliseconds; for a drained server, also
     /// on the master. Omitted if that is not so, or unknown.
