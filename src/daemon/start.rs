@@ -187,7 +187,7 @@ impl Daemon {
         let settings = translate::state(config, name, machine, node_names, group_names);
         let (store, mut loaded) = state::open(settings)?;
         let consistency = vipward_host::consistency::Settings::new(config, *me);
-        super::previous_service::complete(&mut loaded, &consistency, &options.config);
+        super::previous_service::complete(&mut loaded, &consistency);
         super::former_arbiter::complete(&mut loaded, config).await;
 
         let journal = Journal::open(translate::journal(config, name, boot));

@@ -276,23 +276,12 @@ fn a_diff_that_cannot_be_made_reports_the_reason_in_time() {
     vipward(["maintenance", "maybe"]).exits(2);
 }
 
-/// Makes the stopped standby's state look as if an earlier release had written it.
-fn forget_rejoin_evidence(cluster: &Cluster) {
-    let path = cluster.plan.path(NAMES[1]).join("state/state.json");
-    let mut state: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    state.as_object_mut().unwrap().remove("rejoin").unwrap();
-    std::fs::write(path, state.to_string()).unwrap();
-}
-
 #[test]
-fn restarting_or_upgrading_the_daemon_keeps_drift_and_keeps_a_quarantine() {
+fn restarting_the_daemon_keeps_drift_and_keeps_a_quarantine() {
     let mut cluster = compared();
-    let restart = |cluster: &mut Cluster, is_upgrade: bool| {
+    let restart = |cluster: &mut Cluster| {
         cluster.node(1).signal(Signal::TERM);
         cluster.node(1).wait_end();
-        if is_upgrade {
-            forget_rejoin_evidence(cluster);
-        }
         cluster.start_again(1);
         let status = cluster.wait_status(1, "has rejoined", |it| it["standing"] != "joining");
         status["standing"] == "quarantined"
@@ -310,15 +299,13 @@ fn restarting_or_upgrading_the_daemon_keeps_drift_and_keeps_a_quarantine() {
         message.starts_with("lb-b would be quarantined") && message.contains("`cat ...`")
     });
 
-    assert!(!restart(&mut cluster, false));
-    assert!(!restart(&mut cluster, true));
+    assert!(!restart(&mut cluster));
 
     cluster.kill(1);
     site(&cluster.plan, 1, "1");
     cluster.start_again(1);
     wait_standing(&cluster, 1, "quarantined");
-    assert!(restart(&mut cluster, false));
-    assert!(restart(&mut cluster, true));
+    assert!(restart(&mut cluster));
 }
 
 #[test]

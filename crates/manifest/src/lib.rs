@@ -51,7 +51,7 @@ pub use mask::has_word;
 pub use normalise::{Hasher, MAX_IGNORED_LINE_LENGTH, Rules, Variables};
 pub use patterns::Patterns;
 pub use printable::*;
-pub use scan::{LoadHistory, Scanner, last_change};
+pub use scan::{LoadHistory, Scanner};
 pub use settings::{RawScanSettings, ScanSettingsError, Settings};
 pub use unified::*;
 pub use watch::{InotifyHandle, Watch, WatchOutcome};

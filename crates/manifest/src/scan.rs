@@ -16,7 +16,7 @@ use vipward_sys::file::Links;
 use vipward_sys::mounts::Mounts;
 
 use self::history::Inherited;
-pub use self::history::{LoadHistory, last_change};
+pub use self::history::LoadHistory;
 use self::unmounted::Unmounted;
 use self::versions::Versions;
 use crate::access::{READ, mode_or_acl_denies};

@@ -30,8 +30,7 @@ pub use follow::{JournalQuery, StreamedLine};
 pub use merge::{merge_by_time, tail_lines};
 pub use outages::MeasuredOutage;
 pub use read::{
-    Entry, ReadError, Since, SinceError, ends_in_maintenance, last_period_in_service,
-    master_of_term, parse_since, read,
+    Entry, ReadError, Since, SinceError, ends_in_maintenance, master_of_term, parse_since, read,
 };
 pub use record::Record;
 use record::Stamp;

@@ -179,33 +179,6 @@ pub fn master_of_term(directory: &Path, group: &str, term: u64) -> Option<String
     masters.last()
 }
 
-/// The period for which the last process in the journal ran its last `vipward.toml`: from its start or last reload, to
-/// its last record. `None` unless that process ended as `ready` or on `probation`.
-#[must_use]
-pub fn last_period_in_service(directory: &Path) -> Option<(Timestamp, Timestamp)> {
-    let (mut is_in_service, mut loaded_at, mut last_at) = (false, None, None);
-    for entry in read(directory, None).ok()? {
-        last_at = Some(entry.at);
-        let events = ["\"started\"", "\"reloaded\"", "\"standing-changed\""];
-        if !events.iter().any(|event| entry.line.contains(event)) {
-            continue;
-        }
-
-        let fields = entry.fields();
-        let text = |name| fields.get(name).and_then(Value::as_str);
-        match text("event") {
-            Some("started") => (is_in_service, loaded_at) = (false, Some(entry.at)),
-            Some("reloaded") => loaded_at = Some(entry.at),
-            Some("standing-changed") => {
-                is_in_service = matches!(text("to"), Some("ready" | "probation"))
-            }
-            Some(_) | None => {}
-        }
-    }
-
-    loaded_at.zip(last_at).filter(|_| is_in_service)
-}
-
 fn identity(file: &File) -> Option<(u64, u64)> {
     let metadata = file.metadata().ok()?;
     Some((metadata.dev(), metadata.ino()))

@@ -1,8 +1,6 @@
 //! What the consistency check knows about the time before this process started.
 
-use std::time::SystemTime;
-
-use vipward_manifest::{LoadHistory, last_change};
+use vipward_manifest::LoadHistory;
 
 use super::Settings;
 use crate::json_file;
@@ -24,13 +22,6 @@ impl Settings {
     pub fn has_balancer_restarted(&self) -> bool {
         let Some(locator) = &self.wanted.applied else { return false };
         self.stored_history().is_some_and(|history| history.is_of_replaced_process(locator))
-    }
-
-    /// Whether the timestamps show that no compared file has been changed, added or removed since `time`. Blocks.
-    #[must_use]
-    pub fn are_files_unchanged_since(&self, time: SystemTime) -> bool {
-        let rules = self.rules(self.me);
-        rules.is_ok_and(|rules| last_change(&rules.files).is_none_or(|change| change <= time))
     }
 }
 

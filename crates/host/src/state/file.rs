@@ -352,10 +352,6 @@ impl StateFile {
         self.rejoin.as_ref().filter(|it| it.ceiling == self.ceiling)
     }
 
-    pub(super) fn is_from_earlier_release(&self) -> bool {
-        self.rejoin().is_none()
-    }
-
     /// Converts the file to the core's state. `groups` and `nodes` are the names behind the core's IDs.
     pub(super) fn durable(&self, groups: &[String], nodes: &[String]) -> PersistentState {
         let elected = |name| self.groups.get(name).map_or(Term(0), |group| Term(group.elected));

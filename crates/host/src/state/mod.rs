@@ -86,8 +86,6 @@ pub struct LoadedState {
     pub foreign: Option<String>,
     /// Whether the lost state showed that this node was in maintenance mode.
     pub maintenance: bool,
-    /// Whether this node last ran a release that does not store whether it was in service.
-    pub is_from_earlier_release: bool,
 }
 
 /// The state directory, locked by this process until the value is dropped.
@@ -131,11 +129,9 @@ pub fn open(settings: Settings) -> Result<(StateStore, LoadedState), StateError>
     let durable = found
         .as_ref()
         .map(|found| found.durable(&settings.groups.borrow(), &settings.nodes.borrow()));
-    let is_from_earlier_release =
-        foreign.is_none() && found.as_ref().is_some_and(StateFile::is_from_earlier_release);
 
     let store = StateStore { settings, others: found.unwrap_or_default(), _lock: lock };
-    Ok((store, LoadedState { durable, lost, foreign, maintenance, is_from_earlier_release }))
+    Ok((store, LoadedState { durable, lost, foreign, maintenance }))
 }
 
 /// Whether the state in `directory` shows that this node has been in a cluster, or cannot be read.

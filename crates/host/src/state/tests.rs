@@ -384,9 +384,8 @@ async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_rele
     assert_eq!(reopen().1.durable.unwrap().loads, loads);
 
     let evidence = || {
-        let loaded = reopen().1;
-        let state = loaded.durable.unwrap();
-        (state.master_contents, state.in_service, loaded.is_from_earlier_release)
+        let state = reopen().1.durable.unwrap();
+        (state.master_contents, state.in_service)
     };
     let edit = |pointer: &str, value: serde_json::Value| {
         let path = dir.path().join("state.json");
@@ -396,11 +395,11 @@ async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_rele
         std::fs::write(&path, file.to_string()).unwrap();
     };
 
-    assert_eq!(evidence(), (master_contents, in_service, false));
+    assert_eq!(evidence(), (master_contents, in_service));
     edit("/rejoin/in_service/machine_boot", "an earlier boot".into());
-    assert_eq!(evidence(), (master_contents, None, false));
+    assert_eq!(evidence(), (master_contents, None));
     edit("/ceiling", 1_100.into());
-    assert_eq!(evidence(), (None, None, true));
+    assert_eq!(evidence(), (None, None));
 }
 
 #[tokio::test]

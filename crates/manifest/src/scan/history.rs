@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
-use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CachedFile, LIMITS, Scanner, Unmounted, Versions};
+use super::{CachedFile, Scanner, Unmounted, Versions};
 use crate::applied::{self, BalancerState, Load, Loaded};
-use crate::stamp::Meta;
-use crate::walk::{Resolved, Walk, directories, walk};
-use crate::{Hash, Locator, Patterns};
+use crate::walk::{Resolved, Walk};
+use crate::{Hash, Locator};
 
 /// The files as the load balancer last loaded them, with the identity of that load.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -130,18 +128,4 @@ fn inode_of(walk: &Walk, path: &str) -> Option<Hash> {
         Resolved::File(meta) => Some(meta.stamp.fingerprint()),
         Resolved::Other(..) | Resolved::Problem(_) => None,
     }
-}
-
-/// The last time at which a selected file, or a directory that contains one, changed in any way. Reads no file.
-#[must_use]
-pub fn last_change(patterns: &Patterns) -> Option<SystemTime> {
-    let found = walk(patterns, LIMITS.files).found;
-    let paths = found.iter().map(|found| Path::new(&found.path));
-    let mut watched: Vec<_> = paths.map(Path::to_owned).collect();
-    directories(patterns, |directory| {
-        watched.push(directory.to_owned());
-        true
-    });
-    let metadata = watched.iter().filter_map(|path| path.metadata().ok());
-    metadata.map(|it| Meta::from(&it).stamp.changed).max()
 }
