@@ -152,14 +152,13 @@ class Host:
         for path in self.state.glob("journal*"):
             shutil.copy(path, self.directory / path.name)
         if self.node in BALANCERS:
-            for tunnel in ("vipward-bridge", "vipward-hand"):  # The second is that of the previous release.
-                subprocess.run(["ip", "-n", self.name, "link", "del", tunnel], stderr=subprocess.DEVNULL, check=False)
+            subprocess.run(["ip", "-n", self.name, "link", "del", "vipward-bridge"], stderr=subprocess.DEVNULL, check=False)
             shown = json.loads(run("ip", "-n", self.name, "-j", "-4", "addr", "show", "dev", "eth0"))
             extra = [a["local"] for i in shown for a in i["addr_info"] if a["local"] != link_address(self.name, 0)]
             for address in extra:
                 run("ip", "-n", self.name, "addr", "del", f"{address}/32", "dev", "eth0")
             # These tables outlive a killed daemon, and would redirect or drop the next scenario's packets.
-            for table in ("inet vipward_wall", "arp vipward_wall", "ip vipward_bridge", "ip6 vipward_bridge", "ip vipward_seamless"):
+            for table in ("inet vipward_wall", "arp vipward_wall", "ip vipward_bridge", "ip6 vipward_bridge"):
                 subprocess.run(["ip", "netns", "exec", self.name, "nft", "delete", "table", *table.split()], capture_output=True, check=False)
             if OVERLAY in run("ip", "-n", self.name, "-4", "addr", "show", "dev", "lo"):
                 run("ip", "-n", self.name, "addr", "del", f"{OVERLAY}/32", "dev", "lo")
@@ -348,4 +347,3 @@ def boottime_of(text):
     """When the journal's wall time was, on the lab's clock."""
     wall = datetime.datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
     return wall - time.time() + now()
-

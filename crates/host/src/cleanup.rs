@@ -282,9 +282,8 @@ mod tests {
             ip(
                 "link add vipward-sync type vxlan id 7400 local 10.0.1.10 remote 10.0.1.11 dstport 4789",
             );
-            ip("link add vipward-hand type veth peer name other0"); // Only the name is vipward's.
-            ip("rule add priority 100 fwmark 0x7601 lookup 7601");
-            ip("route add throw 10.0.1.11 table 7601");
+            ip("link add vipward-bridge type veth peer name other0"); // Only the name is vipward's.
+            ip("rule add priority 100 fwmark 0x7610 lookup 7610 protocol kernel");
             assert!(matches!(run(None, Scope::All).await, Err(CleanupError::Running)));
 
             drop(permits);
@@ -303,11 +302,10 @@ mod tests {
             for gone in ["10.0.1.60/", "2001:db8::60/", "vipward-sync"] {
                 assert!(!left.contains(gone), "{left}");
             }
-            for kept in ["10.0.1.61/", "10.0.1.10/", "vipward-hand"] {
+            for kept in ["10.0.1.61/", "10.0.1.10/", "vipward-bridge"] {
                 assert!(left.contains(kept), "{left}");
             }
             assert_eq!(ip("rule"), rules);
-            assert!(!ip("route show table all").contains("table 7601"));
             assert!(run(None, Scope::All).await.unwrap().removed.is_empty());
         });
     }

@@ -9,17 +9,13 @@ use vipward_core::VipSet;
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Owner {
     cluster: String,
-    /// Whether all nodes run on this host, as in the demo.
-    is_on_loopback: bool,
 }
 
 impl Owner {
     /// The cluster of `config`.
     #[must_use]
     pub fn of(config: &Config) -> Self {
-        let mut links = config.nodes.iter().flat_map(|node| &node.links);
-        let is_on_loopback = links.all(|link| link.ip().is_loopback());
-        Self { cluster: config.cluster.clone(), is_on_loopback }
+        Self { cluster: config.cluster.clone() }
     }
 
     /// The label of the cluster's interfaces.
@@ -32,13 +28,8 @@ impl Owner {
         VipSet::of(&self.cluster).0
     }
 
-    /// Whether the unlabelled objects of earlier releases count as this cluster's.
-    pub(crate) fn adopts_unlabelled(&self) -> bool {
-        !self.is_on_loopback
-    }
-
     #[cfg(test)]
     pub(crate) fn named(cluster: &str) -> Self {
-        Self { cluster: cluster.to_owned(), is_on_loopback: cluster == "demo" }
+        Self { cluster: cluster.to_owned() }
     }
 }

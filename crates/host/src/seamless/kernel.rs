@@ -80,11 +80,9 @@ impl Installed {
         run_nft(&rules::all(&layout)).await.map_err(KernelError::Nft)?;
         let socket = Arc::new(Socket::open()?);
 
-        let uses_ipv6 = layout.settings.uses_family(Ipv6Addr::UNSPECIFIED.into());
-        let is_used = move |table: &(Family, &str)| {
-            table.1 == rules::TABLE && (uses_ipv6 || table.0 == Family::Ip)
-        };
-        delete_tables(rules::TABLES.into_iter().filter(|table| !is_used(table)).collect()).await?;
+        if !layout.settings.uses_family(Ipv6Addr::UNSPECIFIED.into()) {
+            delete_tables(vec![(Family::Ip6, rules::TABLE)]).await?;
+        }
 
         Ok(Self {
             layout: Arc::new(layout),
@@ -143,7 +141,6 @@ impl Kernel {
             // An earlier daemon may have seen a listener that is closed now.
             let socket = Socket::open()?;
             services.retain(|service| elements::contains(&socket, "services", (*service).into()));
-            routing::remove_former(&netlink).await?;
         }
 
         let link = routing::ensure_tunnel(&netlink, settings.me, route.source, route.mtu).await?;
@@ -164,11 +161,6 @@ impl Kernel {
             services,
             adapts_to_ufw,
         };
-
-        if self.last_layout.is_none() {
-            // The tunnel of 0.2.0 lacks these routes, and may be in use. A new tunnel is down, and gets them below.
-            let _ = routing::add_control_routes(&netlink, &layout).await;
-        }
 
         // The rules guard the tunnel, so they are installed before it is opened.
         let installed = self.install(&layout, endpoint).await?;
@@ -202,8 +194,7 @@ impl Kernel {
         let netlink = Netlink::open()?;
         let has_installed = std::mem::take(self).last_layout.is_some();
         let is_own = match routing::tunnel_label(&netlink).await?.as_deref() {
-            None => has_installed,
-            Some("") => owner.adopts_unlabelled(),
+            None | Some("") => has_installed,
             Some(label) => label == owner.label(),
         };
 

@@ -144,8 +144,8 @@ impl PathTests {
         let mut tests = BTreeMap::new();
         for group in &layout.settings.groups {
             for peer in group.peers.iter().filter_map(|id| layout.settings.peer(*id)) {
-                let report = reports.get(&peer.id).filter(|it| it.answers_tests);
-                let Some(report) = report.and_then(|it| it.groups.get(&group.name)) else {
+                let Some(report) = reports.get(&peer.id).and_then(|it| it.groups.get(&group.name))
+                else {
                     continue;
                 };
 

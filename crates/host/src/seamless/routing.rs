@@ -34,10 +34,6 @@ const FIRST_PEER_MARK: u32 = 0x7610;
 const SLOTS: u8 = 16;
 const RULE_PRIORITY: u32 = 100;
 
-/// The name of the tunnel of earlier releases, and its network identifier, which is also its routing table.
-const FORMER_TUNNEL: (&str, u32) = ("vipward-hand", 7601);
-const FORMER_MARK: u32 = 0x7601;
-
 const FAMILIES: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
 
@@ -117,7 +113,7 @@ pub(super) async fn ensure(
 }
 
 /// Routes the control addresses into the tunnel, which must be up. The rules forward nothing without these routes.
-pub(super) async fn add_control_routes(netlink: &Netlink, layout: &Layout) -> io::Result<()> {
+async fn add_control_routes(netlink: &Netlink, layout: &Layout) -> io::Result<()> {
     for vip in layout.settings.vips() {
         netlink.add_host_route(vip.control(), layout.link).await?;
     }
@@ -133,27 +129,14 @@ pub(super) fn send_probe(layout: &Layout, slot: u8) -> io::Result<()> {
     socket.send_to(&payload, (next_hop(slot, layout.address.into()), TUNNEL_PORT)).map(drop)
 }
 
-/// The name of the cluster that the tunnel belongs to; `None` without a tunnel. Earlier releases left it empty.
+/// The name of the cluster that the tunnel belongs to; `None` without a tunnel. It is empty until it has been set.
 pub(super) async fn tunnel_label(netlink: &Netlink) -> io::Result<Option<String>> {
-    match netlink.tunnel(BRIDGE_TUNNEL, TUNNEL_ID).await? {
-        Some(tunnel) => Ok(Some(tunnel.label)),
-        None => Ok(netlink.link(FORMER_TUNNEL.0).await?.map(|_| String::new())),
-    }
-}
-
-/// Removes the tunnel and the routing of earlier releases, and returns whether anything existed.
-pub(super) async fn remove_former(netlink: &Netlink) -> io::Result<bool> {
-    let (name, table) = FORMER_TUNNEL;
-    let selector = RuleSelector::Mark(FORMER_MARK);
-    let rule = RoutingRule { family: FAMILIES[0], selector, table, priority: RULE_PRIORITY };
-    let had_tunnel = netlink.remove_named_tunnel(name, table).await?;
-    Ok(had_tunnel | netlink.remove_rule(rule).await | netlink.flush_ipv4_table(table).await?)
+    Ok(netlink.tunnel(BRIDGE_TUNNEL, TUNNEL_ID).await?.map(|tunnel| tunnel.label))
 }
 
 /// Removes the tunnel, with its routes, and the routing rules. Returns whether anything existed.
 pub(crate) async fn remove(netlink: &Netlink) -> io::Result<bool> {
-    let mut existed = remove_former(netlink).await?;
-    existed |= netlink.remove_named_tunnel(BRIDGE_TUNNEL, TUNNEL_ID).await?;
+    let mut existed = netlink.remove_named_tunnel(BRIDGE_TUNNEL, TUNNEL_ID).await?;
     for family in FAMILIES {
         for rule in (0..SLOTS).map(|slot| peer_rule(slot, family)).chain([local_rule(family)]) {
             existed |= netlink.remove_rule(rule).await;

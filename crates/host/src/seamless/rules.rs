@@ -24,9 +24,8 @@ use crate::nftables::Family;
 
 /// The name of the table in both address families.
 pub(super) const TABLE: &str = "vipward_bridge";
-/// The bridge's tables, and that of earlier releases.
-pub(crate) const TABLES: [(Family, &str); 3] =
-    [(Family::Ip, TABLE), (Family::Ip6, TABLE), (Family::Ip, "vipward_seamless")];
+/// The bridge's tables.
+pub(crate) const TABLES: [(Family, &str); 2] = [(Family::Ip, TABLE), (Family::Ip6, TABLE)];
 /// The mark of a peer's reply on its way to the client.
 const RELAY_MARK: u32 = 0x7602;
 /// The mark of the packets that test whether DNAT redirects a port.

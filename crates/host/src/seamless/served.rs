@@ -96,7 +96,7 @@ impl<A: BridgeContext> Served<A> {
             self.endings
                 .retain(|id, (master, _)| *id != group.id || status.master == Some(*master));
 
-            // An earlier release does not report whether it forwards.
+            // A peer that has not reported whether it forwards may do so.
             let forwards = |peer: NodeId| {
                 let report = reports.get(&peer).and_then(|it| it.groups.get(&group.name));
                 report.is_some_and(|report| {

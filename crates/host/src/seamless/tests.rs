@@ -101,7 +101,7 @@ fn a_standby_can_send_from_a_vip_but_does_not_deliver_its_own_packets_to_it() {
 }
 
 #[test]
-fn a_daemon_changes_only_its_own_clusters_bridge_and_adopts_an_unlabelled_one() {
+fn a_daemon_changes_only_its_own_clusters_bridge() {
     isolated(None, async {
         set_up_uplink();
         ensure(&mut Kernel::default()).await;
@@ -109,34 +109,23 @@ fn a_daemon_changes_only_its_own_clusters_bridge_and_adopts_an_unlabelled_one() 
         let index = async || netlink.link("vipward-bridge").await.unwrap().map(|it| it.index);
         let link = index().await.unwrap();
 
-        netlink.set_label(link, "").await.unwrap();
-        Kernel::default().remove(&Owner::named("demo")).await.unwrap();
-        ensure(&mut Kernel::default()).await;
-
         let other = Settings { owner: Owner::named("other"), ..settings() };
         let refusal = Kernel::default().ensure(&other, &BTreeMap::new()).await.unwrap_err();
         assert!(refusal.to_string().contains("belongs to the cluster"), "{refusal}");
         Kernel::default().remove(&other.owner).await.unwrap();
         assert_eq!(index().await, Some(link));
 
-        netlink.set_label(link, "").await.unwrap();
         Kernel::default().remove(&settings().owner).await.unwrap();
         assert_eq!(index().await, None);
     });
 }
 
 #[test]
-fn a_flush_is_noticed_and_a_removal_leaves_nothing_of_this_or_the_previous_release() {
+fn a_flush_is_noticed_and_a_removal_leaves_nothing() {
     isolated(None, async {
         set_up_uplink();
         let state = || ["rule", "-6 rule", "route show table all type throw"].map(ip);
         let before = state();
-        ip(
-            "link add vipward-hand up type vxlan id 7601 local 10.0.1.10 remote 10.0.1.11 dstport 7601",
-        );
-        ip("rule add priority 100 fwmark 0x7601 lookup 7601");
-        ip("route add throw 10.0.1.11 table 7601");
-        nft("table ip vipward_seamless");
 
         let mut kernel = Kernel::default();
         ensure(&mut kernel).await;

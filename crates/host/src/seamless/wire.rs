@@ -20,7 +20,7 @@ pub(super) struct Report {
     pub(super) groups: BTreeMap<String, GroupReport>,
     /// Why the node cannot set up or update its bridge.
     pub(super) problem: Option<String>,
-    /// Whether the node's rules answer path tests. Those of 0.2.0 drop them.
+    /// Only for 0.6.0 peers: always true, or they do not test their paths to this node.
     #[serde(default)]
     pub(super) answers_tests: bool,
     /// The VIPs, by number, and ports whose path tests pass only with a real client's address. A standby cannot test them.
@@ -37,40 +37,30 @@ pub(super) struct GroupReport {
     /// For each service with such connections, the milliseconds since any of them last received a packet.
     #[serde(default)]
     pub(super) silent_ms: BTreeMap<SocketAddr, u32>,
-    /// The peers whose connections the node forwards. Earlier releases omit it.
+    /// The peers whose connections the node forwards.
     pub(super) forwarding: Option<ForwardingReport>,
     /// Whether the node is eligible, with some hung workers as its only failure.
     #[serde(default)]
     pub(super) is_partly_hung: bool,
 }
 
+/// Only for 0.6.0 peers: the wrapper around a report.
 #[derive(Deserialize)]
 struct Body {
-    bridge: Option<Report>,
+    bridge: Report,
 }
 
 impl Report {
-    /// An earlier release uses the same route for its own draining. It reads the other fields as a rejection, and then
-    /// forwards nothing.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let body = json!({
-            "bridge": self,
-            "at": { "tunnel": Ipv4Addr::UNSPECIFIED, "service": Ipv4Addr::UNSPECIFIED },
-            "connections": 0,
-            "heard": 0,
-            "stops": false,
-            "problem": "the daemon is a newer release; upgrade this node too",
-        });
-        body.to_string().into_bytes()
+        json!({ "bridge": self }).to_string().into_bytes()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Self {
         let problem = match serde_json::from_slice(bytes) {
-            Ok(Body { bridge: Some(report) }) => match report.endpoint {
+            Ok(Body { bridge: report }) => match report.endpoint {
                 Some((_, mtu)) if mtu < MIN_MTU => format!("the MTU of {mtu} is below {MIN_MTU}"),
                 Some(_) | None => return report,
             },
-            Ok(Body { bridge: None }) => "the daemon is an earlier release; upgrade it".to_owned(),
             Err(error) => format!("the daemon sent an invalid report: {error}"),
         };
         Self { problem: Some(problem), ..Self::default() }
@@ -82,20 +72,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_with_the_backend_test_of_0_3_0_is_accepted() {
-        let body = br#"{"bridge":{"endpoint":null,"groups":{},"problem":null,"unreachable_backends":["app:80"]}}"#;
-        assert_eq!(Report::decode(body), Report::default());
-    }
-
-    #[test]
-    fn the_previous_release_and_this_one_reject_each_other() {
-        let previous = br#"{"at":{"tunnel":"10.0.1.10","service":"10.0.1.20"},"connections":3,"heard":7,"stops":true,"problem":null}"#;
-        assert!(Report::decode(previous).problem.unwrap().contains("earlier release"));
-
+    fn a_report_survives_encoding_and_decoding() {
         let report = Report { endpoint: Some(([10, 0, 1, 10].into(), 9001)), ..Report::default() };
         assert_eq!(Report::decode(&report.encode()), report);
-        let body: serde_json::Value = serde_json::from_slice(&report.encode()).unwrap();
-        let required: serde_json::Value = serde_json::from_slice(previous).unwrap();
-        assert!(required.as_object().unwrap().keys().all(|key| !body[key].is_null()), "{body}");
     }
 }

@@ -133,21 +133,4 @@ impl Netlink {
         route.attributes.push(RouteAttribute::Oif(link));
         ignoring(&[Errno::EXIST], self.execute(self.handle.route().add(route).execute()).await)
     }
-
-    /// Removes the IPv4 routes of a table whose ID is above 255, and returns whether there were any.
-    pub async fn flush_ipv4_table(&self, table: u32) -> io::Result<bool> {
-        let (all, mut existed) = (RouteMessageBuilder::<Ipv4Addr>::new().build(), false);
-        for message in self.dump(RouteNetlinkMessage::GetRoute(all)).await? {
-            if let RouteNetlinkMessage::NewRoute(route) = message
-                && route.attributes.contains(&RouteAttribute::Table(table))
-            {
-                ignoring(
-                    &[Errno::SRCH],
-                    self.execute(self.handle.route().del(route).execute()).await,
-                )?;
-                existed = true;
-            }
-        }
-        Ok(existed)
-    }
 }

@@ -39,16 +39,10 @@ impl LeftoverTables {
         }
     }
 
-    /// Like [`Self::open`], but `None` after an error, or if the drop table belongs to a different cluster.
+    /// Like [`Self::open`], but `None` after an error, or unless the drop table belongs to this cluster.
     pub(super) fn of(owner: &Owner) -> Option<Self> {
         let leftovers = Self::open().ok()?;
-        let has_label = |cluster| leftovers.finds(tables::find_label(cluster).unframed()).ok();
-
-        let is_own = if has_label(None)? {
-            has_label(Some(owner.number()))?
-        } else {
-            owner.adopts_unlabelled()
-        };
+        let is_own = leftovers.finds(tables::find_label(owner.number()).unframed()).ok()?;
         is_own.then_some(leftovers)
     }
 

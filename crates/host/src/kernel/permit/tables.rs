@@ -194,7 +194,7 @@ pub(super) fn drop_table(
     batch
 }
 
-/// Labels the drop table. Unlike a comment, a set can be added to the table of an earlier release.
+/// Labels the drop table. Unlike a comment, a set can be changed in an existing table.
 fn label(batch: &mut Batch, cluster: u32) {
     const UNUSED_ID: u32 = 100;
 
@@ -221,13 +221,10 @@ fn label_element(cluster: u32) -> Attributes {
     )
 }
 
-/// A query that fails unless the drop table has the label of `cluster`, or any label if that is `None`.
-pub(super) fn find_label(cluster: Option<u32>) -> Batch {
+/// A query that fails unless the drop table has the label of `cluster`.
+pub(super) fn find_label(cluster: u32) -> Batch {
     let mut batch = Batch::default();
-    match cluster {
-        Some(cluster) => batch.add(Family::Inet, MessageType::GetElement, &label_element(cluster)),
-        None => batch.add(Family::Inet, MessageType::GetSet, &label_set()),
-    }
+    batch.add(Family::Inet, MessageType::GetElement, &label_element(cluster));
     batch
 }
 

@@ -260,17 +260,11 @@ async fn run_without_vips(owner: Owner) {
 }
 
 #[test]
-fn a_daemon_removes_only_its_own_clusters_fence_or_an_unlabelled_one() {
+fn a_daemon_removes_only_its_own_clusters_fence() {
     isolated(None, async {
         let vip = IpAddr::from([10, 0, 9, 9]);
         assert!(permits(vip).apply(WEB, Permit::Close));
         run_without_vips(Owner::named("other")).await;
-        assert!(is_fenced(vip));
-        run_without_vips(Owner::default()).await;
-        assert!(!is_fenced(vip));
-
-        nft("table inet vipward_wall { set ours { type ipv4_addr; elements = { 10.0.9.9 }; }; }");
-        run_without_vips(Owner::named("demo")).await;
         assert!(is_fenced(vip));
         run_without_vips(Owner::default()).await;
         assert!(!is_fenced(vip));
