@@ -30,7 +30,7 @@
 //! The former master forwards these packets if they belong to a tracked connection or match a DNAT rule that names the
 //! VIP.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::expressions::{
@@ -58,17 +58,12 @@ const SERVED_SETS: SetNames = ["served", "served6"];
 const PERMIT_SETS: SetNames = ["live", "live6"];
 /// No rule uses these sets. Their only element limits how late an update of the permits can be applied.
 const TICKET_SETS: SetNames = ["ticket", "ticket6"];
-const TICKET: [IpAddr; 1] = [IpAddr::V4(SENTINEL)];
+const TICKET: [IpAddr; 1] = [IpAddr::V4(Ipv4Addr::new(0, 0, 0, 2))];
 /// No rule uses this set of the drop table. Its only element identifies the cluster that the table belongs to.
 const LABEL_SET: &str = "cluster";
 
 /// The firewall mark of a packet that has a permit.
 const MARK: u32 = 0x4000_0000;
-
-/// Reserved addresses whose presence in the VIP sets enables the drop rules of `pre` and `post`. After a downgrade,
-/// those chains remain but no packet is marked for them. Earlier releases refill the sets, which disables the rules.
-const SENTINEL: Ipv4Addr = Ipv4Addr::new(0, 0, 0, 2);
-const SENTINEL6: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0, 0, 0, 2);
 
 /// The priorities on either side of LVS, which has 98 and 99 on the input hook.
 const BEFORE_LVS: i32 = 97;
@@ -146,7 +141,6 @@ pub(super) fn drop_table(
     wall: DropTableMode,
     covers_nat: bool,
 ) -> Batch {
-    let addresses = &[addresses, &[IpAddr::V4(SENTINEL), IpAddr::V6(SENTINEL6)]].concat();
     let mut batch = Batch::default();
     let flags = match wall {
         DropTableMode::Owned => NFT_TABLE_F_OWNER | NFT_TABLE_F_PERSIST,
@@ -186,8 +180,7 @@ pub(super) fn drop_table(
         if !side.is_for_nat() {
             rule(&mut batch, &side, DROP_TABLE, fenced.and(drop_it()));
         } else if covers_nat {
-            let fenced = fenced.and(side.is_local()).and(side.has_sentinel());
-            rule(&mut batch, &side, DROP_TABLE, fenced.and(drop_it()));
+            rule(&mut batch, &side, DROP_TABLE, fenced.and(side.is_local()).and(drop_it()));
         }
         rule(&mut batch, &side, DROP_TABLE, of_ours().and(mark_and(!MARK)).and(set_mark()));
     }
@@ -490,17 +483,6 @@ impl ChainSpec {
 
         let invert = bitwise(length, &vec![0xff; bits.len()], bits);
         load(at, length).and(invert).and(store(at, length))
-    }
-
-    /// Looks up the sentinel. It overwrites the packet's address in the register, so that `nft` can list the rule.
-    fn has_sentinel(&self) -> Rule {
-        let [four, six] = VIP_SETS;
-        let (set, length, sentinel) = match self.version {
-            IpVersion::Four => (four, 4, SENTINEL.octets().to_vec()),
-            IpVersion::Six => (six, 16, SENTINEL6.octets().to_vec()),
-        };
-        let overwrite = bitwise(length, &vec![0; sentinel.len()], &sentinel);
-        load(self.address_at, length).and(overwrite).and(lookup(set, false))
     }
 }
 

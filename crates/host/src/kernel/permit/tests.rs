@@ -7,10 +7,7 @@ use std::thread::sleep;
 use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
 use super::*;
-use crate::nftables::uapi::{
-    NFTA_DATA_VALUE, NFTA_LIST_ELEM, NFTA_RULE_CHAIN, NFTA_RULE_TABLE, NFTA_SET_ELEM_KEY,
-    NFTA_SET_ELEM_LIST_ELEMENTS, NFTA_SET_ELEM_LIST_SET, NFTA_SET_ELEM_LIST_TABLE,
-};
+use crate::nftables::uapi::{NFTA_RULE_CHAIN, NFTA_RULE_TABLE};
 use crate::nftables::{Attributes, MessageType};
 
 const WEB: GroupId = GroupId(0);
@@ -148,7 +145,7 @@ fn resolves(vip: IpAddr) -> bool {
 }
 
 #[test]
-fn a_downgrade_disables_the_rules_for_nat() {
+fn the_rules_for_nat_drop_on_their_own() {
     isolated(None, async {
         ip("link set lo up");
         ip("addr add 10.0.9.9/32 dev lo");
@@ -159,7 +156,7 @@ fn a_downgrade_disables_the_rules_for_nat() {
         assert!(own.apply(WEB, Permit::Close));
         drop(own);
 
-        // An earlier release knows only `in` and `out`, and its permit lets packets pass those.
+        // Packets that NAT redirects pass neither `in` nor `out`.
         let (socket, mut batch) = (Socket::open().unwrap(), Batch::default());
         let named = |name: &str| {
             Attributes::default()
@@ -169,23 +166,7 @@ fn a_downgrade_disables_the_rules_for_nat() {
         batch.add(Family::Inet, MessageType::DeleteRule, &named("in"));
         batch.add(Family::Inet, MessageType::DeleteRule, &named("out"));
         socket.change(&batch).unwrap();
-        assert!(!answers(&at), "`pre` and `post` drop on their own");
-
-        // It also refills the set, with only the VIP.
-        let set = Attributes::default()
-            .text(NFTA_SET_ELEM_LIST_TABLE, tables::DROP_TABLE)
-            .text(NFTA_SET_ELEM_LIST_SET, "ours");
-        let key = Attributes::default().bytes(NFTA_DATA_VALUE, &[10, 0, 9, 9]);
-        let element = Attributes::default().nested(NFTA_SET_ELEM_KEY, &key);
-        let vip = Attributes::default().nested(NFTA_LIST_ELEM, &element);
-        batch.add(Family::Inet, MessageType::DeleteElement, &set);
-        batch.add(
-            Family::Inet,
-            MessageType::NewElement,
-            &set.nested(NFTA_SET_ELEM_LIST_ELEMENTS, &vip),
-        );
-        socket.change(&batch).unwrap();
-        assert!(TcpStream::connect_timeout(&at, Duration::from_secs(5)).is_ok());
+        assert!(!answers(&at));
     });
 }
 
