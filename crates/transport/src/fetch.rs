@@ -444,6 +444,7 @@ impl FetchSession {
 
     /// Sends one request over the session's open connection, or over a new one.
     async fn try_link(&mut self, target: &Target, is_private: bool) -> Result<Reply, AttemptError> {
+        // Only for 0.6.0 peers: the exception for a peer without `key_tls.rs`.
         let must_encrypt = is_private && !self.fetcher.endpoint.lacks_key_tls(self.peer);
         let is_usable = |conn: &FetchConnection| {
             !conn.sender.is_closed() && (conn.encryption != Encryption::None || !must_encrypt)

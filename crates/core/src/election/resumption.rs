@@ -19,8 +19,7 @@
 //! A partitioned standby asks by trying to start an election, which raises the highest known term. A witness reports
 //! that term in its heartbeats. With an arbiter, the resumed master sets `yields` in the record. The standby clears
 //! that flag and raises the record's term, but leaves the holder unchanged. That write must fall between two of the
-//! master's renewals, so with very slow storage it can take several attempts. A standby that runs 0.2.0 ignores the
-//! flag, and takes over only when the partition ends.
+//! master's renewals, so with very slow storage it can take several attempts.
 //!
 //! A standby cannot ask while a firewall blocks the heartbeats of a peer that still answers, or while a membership
 //! change is unfinished.

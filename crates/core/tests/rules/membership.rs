@@ -107,7 +107,7 @@ fn drifted_node_does_not_wait_for_a_peer_that_lacks_a_quorum_of_its_new_voters()
     net.kill(D);
     net.run(H * 200);
 
-    // Only the master counts the new node, as release 0.3.0 would. That node answers its heartbeats, but cannot join.
+    // Only the master counts the new node. That node answers its heartbeats, but cannot join.
     net.start(D);
     net.reload(B, OTHER);
     net.run(H * 5);

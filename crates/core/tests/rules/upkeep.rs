@@ -160,7 +160,7 @@ fn node_without_a_base_has_an_unknown_history() {
     deploy(&mut net, B, 1);
     shut_down(&mut net, B);
 
-    // A master on release 0.3.0 reports no revision, and so leaves no base.
+    // State from before the change history has no base.
     let mut disk = net.disk(B).unwrap();
     disk.history.bases.clear();
     net.set_disk(B, disk);

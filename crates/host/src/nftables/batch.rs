@@ -34,7 +34,6 @@ pub(crate) enum MessageType {
     /// Without a rule handle, flushes the chain.
     DeleteRule = 8,
     NewSet = 9,
-    GetSet = 10,
     NewElement = 12,
     GetElement = 13,
     /// Without elements, flushes the set.
@@ -77,7 +76,6 @@ impl Batch {
             | MessageType::DeleteChain
             | MessageType::DeleteRule
             | MessageType::GetRule
-            | MessageType::GetSet
             | MessageType::GetElement
             | MessageType::GetObject
             | MessageType::DeleteElement => 0,

@@ -76,8 +76,7 @@ pub enum PeerQuery {
         /// The position of the first requested byte.
         offset: u64,
     },
-    /// Requests the state of the node's bridge: the tunnel that forwards client connections between load balancers. The
-    /// connection-draining commands of earlier releases are also parsed as this query.
+    /// Requests the state of the node's bridge: the tunnel that forwards client connections between load balancers.
     Bridge {
         /// The address of the sender's tunnel endpoint.
         tunnel: Ipv4Addr,

@@ -86,8 +86,8 @@ impl Shared {
             return;
         }
 
-        // After a restart, the first scan may end later than the maintenance. Without an earlier scan, as after an
-        // upgrade from 0.3.0, any difference may stem from the maintenance.
+        // After a restart, the first scan may end later than the maintenance. Without an earlier scan, any
+        // difference may stem from the maintenance.
         let is_in_maintenance = self.standing == Standing::Maintenance
             || history.absence == Some(PlannedAbsence::Maintenance);
         history.has_protected_change |=
