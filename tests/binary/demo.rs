@@ -68,8 +68,8 @@ fn partition() {
 #[test]
 fn rejoin() {
     let told = demo("rejoin", "instant");
-    // It has every key that it had in an earlier version.
-    let before = serde_json::from_str(include_str!("../compat/b801aa4/demo.json")).unwrap();
+    // It has every key that it had in the previous release.
+    let before = serde_json::from_str(include_str!("../compat/e71af961/demo.json")).unwrap();
     assert_eq!(missing(&before, &told), None);
 
     let rejoin = &told["rejoin"];

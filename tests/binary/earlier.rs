@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Signal, geteuid};
 use serde_json::{Value, json};
+use vipward_test_support::compat_fixtures::read_interface_fixture;
 
 use crate::fixture::{
     NAMES, Process, Ran, WITNESS, ask_socket, get, stream, vipward, vipward_with, wait_for,
@@ -65,7 +66,7 @@ fn demanded(help: &str) -> Vec<&str> {
 
 #[test]
 fn every_command_and_option_remains_and_no_new_argument_is_required() {
-    let help = fs::read_to_string(compat().join("help.txt")).unwrap();
+    let help = read_interface_fixture("help.txt");
     let mut sections = help.split("\n=== ");
     let whole = sections.next().unwrap();
     let now = vipward(["--help"]).exits(0).stdout;
@@ -74,7 +75,7 @@ fn every_command_and_option_remains_and_no_new_argument_is_required() {
     let mut commands = 0;
     for section in sections {
         let (command, then) = section.split_once('\n').unwrap();
-        let now = vipward([command, "--help"]).exits(0).stdout;
+        let now = vipward(command.split(' ').chain(["--help"])).exits(0).stdout;
         let (old, new) = (typed(then), typed(&now));
         assert!(old.len() > 1 || ["keygen", "schema", "run"].contains(&command), "{command}");
         let gone: Vec<_> = old.difference(&new).collect();

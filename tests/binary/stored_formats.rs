@@ -72,7 +72,7 @@ fn event_logs_of_every_release_are_read_completely() {
 
 #[test]
 fn drill_reports_keep_their_contents_and_their_hash_chain() {
-    for (release, count) in [("83b0ec1", 3), ("dbf1fc0", 2)] {
+    for (release, count) in [("83b0ec1", 3), ("dbf1fc0", 2), ("e71af961", 2)] {
         let node = StoppedNode::of(release);
         let history = node.run(&["drill", "history", "--json"]).json();
         let history = history.as_array().unwrap();

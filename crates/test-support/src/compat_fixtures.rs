@@ -9,8 +9,11 @@ use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
 /// The releases that have a directory in `tests/compat`, oldest first.
-pub const RELEASES: [&str; 7] =
-    ["b801aa4", "83b0ec1", "dbf1fc0", "41a9ede", "797e796", "f5ffcf2", "052b93f"];
+pub const RELEASES: [&str; 8] =
+    ["b801aa4", "83b0ec1", "dbf1fc0", "41a9ede", "797e796", "f5ffcf2", "052b93f", PREVIOUS_RELEASE];
+
+/// The release whose interfaces must keep working.
+const PREVIOUS_RELEASE: &str = "e71af961";
 
 /// The path of a file or directory in `tests/compat`.
 pub fn compat_path(name: &str) -> PathBuf {
@@ -53,10 +56,19 @@ pub fn first_incompatibility(old: &Value, new: &Value) -> Option<String> {
     }
 }
 
-/// Reads a fixture of the first release. It is read at run time, so editing it shows whether a test can fail.
+/// Reads stored data of the first release.
 pub fn read_compat_fixture(name: &str) -> String {
-    let path = compat_path("b801aa4").join(name);
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    read(&compat_path("b801aa4").join(name))
+}
+
+/// Reads a recorded interface of the previous release.
+pub fn read_interface_fixture(name: &str) -> String {
+    read(&compat_path(PREVIOUS_RELEASE).join(name))
+}
+
+/// A fixture is read at run time, so editing it shows whether a test can fail.
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// Asserts that the generated table `name` in the manual equals `table`. If `VIPWARD_RENEW` is set, updates

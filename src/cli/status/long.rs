@@ -294,7 +294,7 @@ mod tests {
 
     use serde_json::{Value, json};
     use vipward_admin::api::{Client, ClientError};
-    use vipward_test_support::compat_fixtures::read_compat_fixture;
+    use vipward_test_support::compat_fixtures::read_interface_fixture;
 
     use super::super::fixture::document;
     use super::super::page;
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn the_status_of_the_previous_release_is_shown() {
-        for line in read_compat_fixture("status.jsonl").lines() {
+        for line in read_interface_fixture("status.jsonl").lines() {
             let status = parse(line).unwrap();
             for form in [StatusFormat::Short, StatusFormat::Long] {
                 let page = plain(&page(&status, form));

@@ -11,7 +11,7 @@ use vipward_core::{
     OwnershipName, PeerStatus, Reference, ReferenceVersion, RoleName, Standing, Status, Term,
     Timestamp, Timing, Verdict,
 };
-use vipward_test_support::compat_fixtures::{assert_documented_table, read_compat_fixture};
+use vipward_test_support::compat_fixtures::{assert_documented_table, read_interface_fixture};
 
 use super::*;
 use crate::names::tests::names;
@@ -369,7 +369,7 @@ fn the_page_of_interfaces_lists_every_metric() {
 #[test]
 fn every_metric_of_an_earlier_version_is_there_with_its_type_and_labels() {
     let text = whole();
-    for line in read_compat_fixture("metrics.txt").lines() {
+    for line in read_interface_fixture("metrics.txt").lines() {
         let mut words = line.split(' ');
         let (name, kind) = (words.next().unwrap(), words.next().unwrap());
         assert!(text.contains(&format!("# TYPE {name} {kind}\n")), "{name} is no {kind}");

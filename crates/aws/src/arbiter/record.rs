@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn released_records_with_voters_are_read_completely() {
-        for release in ["83b0ec1", "41a9ede", "797e796"] {
+        for release in ["83b0ec1", "41a9ede", "797e796", "e71af961"] {
             let path = compat_path(release).join("arbiter.json");
             let record = read(&std::fs::read_to_string(&path).unwrap(), "pair", "web").unwrap();
 

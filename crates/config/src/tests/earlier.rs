@@ -3,15 +3,21 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use vipward_test_support::compat_fixtures::{first_incompatibility, read_compat_fixture};
+use vipward_test_support::compat_fixtures::{
+    first_incompatibility, read_compat_fixture, read_interface_fixture,
+};
 
 use super::*;
 
 /// Together, these files use every key.
-const FILES: [&str; 3] = ["config/witness.toml", "config/s3.toml", "config/dynamodb.toml"];
+fn files() -> impl Iterator<Item = String> {
+    let first = ["config/witness.toml", "config/s3.toml", "config/dynamodb.toml"];
+    let previous = ["config/keys-proxy.toml", "config/keys-lvs.toml"];
+    first.map(read_compat_fixture).into_iter().chain(previous.map(read_interface_fixture))
+}
 
 fn schema_of_then() -> Value {
-    serde_json::from_str(&read_compat_fixture("schema.json")).unwrap()
+    serde_json::from_str(&read_interface_fixture("schema.json")).unwrap()
 }
 
 #[test]
@@ -40,8 +46,6 @@ fn narrower(path: &str, old: &Value, new: &Value, faults: &mut Vec<String>) {
 
         match word.as_str() {
             "$schema" | "title" | "description" | "required" => {}
-            // EXEMPTION: The kind `socket` may become `admin-listen`. Reason: That kind accepts every socket address.
-            "x-kind" if before == "socket" && after == "admin-listen" => {}
             "properties" => {
                 for (key, before) in before.as_object().into_iter().flatten() {
                     match after.get(key) {
@@ -103,7 +107,7 @@ fn size(bound: &Value) -> u128 {
 #[test]
 fn files_with_every_key_of_an_earlier_version_are_valid() {
     let mut used = BTreeSet::new();
-    for text in FILES.map(read_compat_fixture) {
+    for text in files() {
         let warnings = good(&text).warnings;
         assert!(warnings.is_empty(), "{warnings:?}");
         keys_of_file("", &toml::from_str(&text).unwrap(), &mut used);

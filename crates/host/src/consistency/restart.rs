@@ -33,9 +33,13 @@ mod tests {
 
     #[test]
     fn the_history_of_an_earlier_release_is_read_completely() {
-        for directory in
-            ["41a9ede/state/lb-a", "41a9ede/state/lb-b", "797e796/state/lb-a", "797e796/state/lb-b"]
-        {
+        for directory in [
+            "41a9ede/state/lb-a",
+            "41a9ede/state/lb-b",
+            "797e796/state/lb-a",
+            "797e796/state/lb-b",
+            "e71af961/state/lb-a",
+        ] {
             let path = compat_path(directory).join(HISTORY_FILE);
             let history: Option<LoadHistory> = json_file::load(&path, "the test fails");
             assert_preserved(&path, &serde_json::to_value(history).unwrap());

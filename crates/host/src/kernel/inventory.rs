@@ -112,7 +112,7 @@ addresses = [{ kind = "announced", ip = "10.0.1.53" }]
 
     #[test]
     fn inventories_of_earlier_releases_are_read_completely() {
-        for release in ["dbf1fc0", "41a9ede", "797e796"] {
+        for release in ["dbf1fc0", "41a9ede", "797e796", "e71af961"] {
             let path = compat_path(release).join("state/lb-a").join(FILE_NAME);
             assert_preserved(&path, &serde_json::to_value(load(&path)).unwrap());
         }

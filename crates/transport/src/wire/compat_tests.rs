@@ -1,8 +1,8 @@
-//! Checks that messages of protocol version 1.0 are still decoded, and encoded again without loss.
+//! Checks that messages of the previous release are still decoded, and encoded again without loss.
 
 use serde_json::Value;
 use vipward_manifest::Manifest;
-use vipward_test_support::compat_fixtures::{first_incompatibility, read_compat_fixture};
+use vipward_test_support::compat_fixtures::{first_incompatibility, read_interface_fixture};
 
 use super::arbitrary::names;
 use super::*;
@@ -52,8 +52,8 @@ fn reencode(line: &Value) -> (&Value, Vec<u8>) {
 }
 
 #[test]
-fn version_1_0_messages_round_trip() {
-    let lines = read_compat_fixture("wire.jsonl");
+fn messages_of_the_previous_release_round_trip() {
+    let lines = read_interface_fixture("wire.jsonl");
     for line in lines.lines() {
         let line = serde_json::from_str(line).unwrap();
         let (sent, written) = reencode(&line);
@@ -63,5 +63,5 @@ fn version_1_0_messages_round_trip() {
             "{line}"
         );
     }
-    assert_eq!(lines.lines().count(), 75);
+    assert_eq!(lines.lines().count(), 96);
 }

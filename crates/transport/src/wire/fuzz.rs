@@ -1,15 +1,15 @@
 //! Fuzz tests: any input from a peer is either decoded or rejected. Run by `tests/fuzz`.
 
 use serde_json::Value;
-use vipward_test_support::compat_fixtures::read_compat_fixture;
+use vipward_test_support::compat_fixtures::read_interface_fixture;
 use vipward_test_support::fuzz::fuzz_parser;
 
 use super::arbitrary::names;
 use super::*;
 
-/// The version 1.0 message bodies stored under `key`.
+/// The previous release's message bodies stored under `key`.
 fn sample_bodies(key: &str) -> Vec<String> {
-    let lines = read_compat_fixture("wire.jsonl");
+    let lines = read_interface_fixture("wire.jsonl");
     let lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let bodies = lines.filter_map(|line| {
         let value = line.get(key)?;

@@ -9,7 +9,7 @@ use vipward_core::{
     RoleName, ServiceHealth, StandbyReadiness, Standing, Status, Term, Timestamp, Timing, Verdict,
 };
 use vipward_test_support::compat_fixtures::{
-    assert_documented_table, first_incompatibility, json_key_table, read_compat_fixture,
+    assert_documented_table, first_incompatibility, json_key_table, read_interface_fixture,
 };
 
 use super::*;
@@ -319,14 +319,14 @@ fn the_page_of_interfaces_lists_every_key() {
 /// The command line reads the status of the local daemon, which may still be the previous version.
 #[test]
 fn documents_of_an_earlier_version_round_trip() {
-    let told = read_compat_fixture("status.jsonl");
+    let told = read_interface_fixture("status.jsonl");
     for line in told.lines() {
         let read: StatusDocument = serde_json::from_str(line).unwrap();
         let old = serde_json::from_str(line).unwrap();
         assert_eq!(first_incompatibility(&old, &serde_json::to_value(&read).unwrap()), None);
     }
     assert_eq!(told.lines().count(), 4);
-    let told = read_compat_fixture("diff.json");
+    let told = read_interface_fixture("diff.json");
     let read: vipward_manifest::DiffDocument = serde_json::from_str(&told).unwrap();
     let old = serde_json::from_str(&told).unwrap();
     assert_eq!(first_incompatibility(&old, &serde_json::to_value(&read).unwrap()), None);
