@@ -121,7 +121,6 @@ impl AdminHandler {
     /// The status once the traffic has moved. The command's reply can overtake the new master's heartbeat by up to
     /// `lease`.
     async fn status_after(&self, departure: &Departure, lease: Duration) -> Option<Status> {
-        // A node of an earlier release does not report its departure.
         tokio::time::sleep(departure.delay).await;
         let moved = self.status_when(lease, |status| departure.is_shown_by(status)).await?;
 

@@ -347,3 +347,4 @@ def boottime_of(text):
     """When the journal's wall time was, on the lab's clock."""
     wall = datetime.datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
     return wall - time.time() + now()
+

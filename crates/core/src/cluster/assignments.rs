@@ -4,7 +4,7 @@
 //! records an assignment (an address and its group) before it asks its peers to confirm it, and reports it until it has
 //! stopped using it. Of two nodes with different groups for one address, at least one therefore learns of the other.
 //!
-//! A node without stored assignments, or with an older vipward version, does not ask first. Only the consistency check
+//! A node without stored assignments does not ask first. Only the consistency check
 //! stops it, so the reference configuration must never have an address in one group while a node uses it in another.
 //!
 //! With an arbiter, a removed machine may still have the arbiter's vote for a group that the remaining nodes have

@@ -51,7 +51,7 @@ impl Shared {
         self.director.as_ref()?.forwarding.as_ref().filter(|it| it.group == group)
     }
 
-    /// The state of any node's LVS services; `None` if it reports none, as older vipward versions do.
+    /// The state of any node's LVS services; `None` if it reports none.
     pub(crate) fn lvs_report(&self, node: NodeId, group: GroupId) -> Option<LvsReport> {
         if node != self.config.me {
             return self.vip_report(node, group)?.lvs;
@@ -73,7 +73,6 @@ impl Shared {
     pub(crate) fn may_forward_less(&self, node: NodeId, group: GroupId) -> bool {
         let [peer, own] =
             [node, self.config.me].map(|it| self.lvs_report(it, group).unwrap_or_default());
-        // A peer that runs an older vipward version does not report its LVS services.
         self.vip_report(node, group).is_some() && (peer.failing > 0 || peer.working < own.working)
     }
 

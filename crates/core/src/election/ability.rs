@@ -381,7 +381,7 @@ impl Group {
             && last_master.is_some_and(may_be_serving)
     }
 
-    /// Whether a peer can serve more VIPs than this node. An older vipward version reports only whether it is healthy.
+    /// Whether a peer can serve more VIPs than this node.
     #[fault(TieMovesGroup = true)]
     #[fault(FailedClaimReturnsToErrors: returns_errors = false)]
     fn can_serve_more(&self, shared: &Shared, node: NodeId) -> bool {

@@ -287,8 +287,8 @@ fn dead_load_balancer_blocks_use_of_added_vip_and_is_named_in_alarm() {
 }
 
 #[test]
-fn added_address_stays_pending_while_peer_runs_older_vipward_version() {
-    // Like an older vipward version, the scripted peers renew the lease, but never confirm which group a VIP is in.
+fn added_address_stays_pending_while_no_peer_confirms_it() {
+    // The scripted peers renew the lease, but never confirm which group a VIP is in.
     let mut rig = master_of(one(config(A)));
     let mut out = rig.input(Input::Reload(Arc::new(two(config(A)))));
     out.extend(rig.pass(SETTLE));
