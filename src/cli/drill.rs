@@ -12,8 +12,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{self as config, Config};
 use vipward_core::DrillKind;
-use vipward_manifest::printable;
 use vipward_sys::http::HttpTarget;
+use vipward_sys::terminal::printable;
 
 use super::style::{BAD, FAINT, GOOD, STRONG};
 use super::{DEFAULT_CONFIG, Exit, SocketArgs, block_on, print};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use vipward_admin::api::{Client, ClientError, EventLines, EventQuery};
 use vipward_admin::journal::{self, Entry};
-use vipward_manifest::printable;
+use vipward_sys::terminal::printable;
 
 use super::Exit;
 use super::operator::{is_no_daemon, report_client_error};

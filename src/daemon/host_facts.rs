@@ -10,7 +10,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use vipward_core::{HostFacts, Input};
 use vipward_discovery::Purpose;
-use vipward_manifest::{is_restricted, printable};
+use vipward_manifest::is_restricted;
+use vipward_sys::terminal::printable;
 
 use super::admin_handler::AdminHandler;
 use super::site_watch::is_running;

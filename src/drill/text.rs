@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
-use vipward_manifest::printable;
+use vipward_sys::terminal::printable;
 
 use super::alerts::Alerts;
 use super::probe::ProbeResults;

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use vipward_config::{Config, Consistency, Group};
 use vipward_core::NodeId;
 use vipward_discovery::Balancer;
-use vipward_manifest::{exclusion, printable, toml_string};
+use vipward_manifest::{exclusion, toml_string};
+use vipward_sys::terminal::printable;
 
 use super::container::unread_files_warning;
 use super::service_unit::unlisted_certificates_warning;

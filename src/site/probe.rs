@@ -11,8 +11,8 @@ use vipward_config::{Config, Group, VipProbe};
 use vipward_core::{CheckEffect, NodeId};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_host::probe::{Outcome, classify};
-use vipward_manifest::printable;
 use vipward_sys::http::HttpClient;
+use vipward_sys::terminal::printable;
 
 use super::fit::review_checks;
 use super::{client_address, destinations, local_addresses, monitored};

@@ -11,7 +11,8 @@ use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread
 use vipward_discovery::is_private;
 use vipward_host::consistency::{Settings, unreadable_files};
 use vipward_manifest::pull::SANDBOXED;
-use vipward_manifest::{Accounts, Locator, Manifest, Patterns, exclusion, toml_string};
+use vipward_manifest::{Locator, Manifest, Patterns, exclusion, toml_string};
+use vipward_sys::accounts::Accounts;
 
 pub(crate) use self::read_access::ReadAccess;
 

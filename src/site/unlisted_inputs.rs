@@ -8,9 +8,8 @@ use vipward_admin::api::{StatusDocument, UnequalInputDocument};
 use vipward_config::Consistency;
 use vipward_core::{DiscoveredInputs, InputState};
 use vipward_discovery::Files;
-use vipward_manifest::{
-    ContentHash, ContentHasher, Hash, Patterns, Rules, is_standard_exclusion, printable,
-};
+use vipward_manifest::{ContentHash, ContentHasher, Hash, Patterns, Rules, is_standard_exclusion};
+use vipward_sys::terminal::printable;
 use vipward_transport::Keys;
 
 use super::service_unit::may_be_hidden;

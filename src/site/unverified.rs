@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use vipward_config::{CheckKind, Config};
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::printable;
+use vipward_sys::terminal::printable;
 
 use super::fit::second_program_warning;
 use super::service_unit::ServiceUnit;

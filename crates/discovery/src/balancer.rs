@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
-use vipward_manifest::{Locator, MainProcess};
+use vipward_manifest::Locator;
+use vipward_sys::main_process::MainProcess;
 use vipward_sys::procfs::{self, Process};
 
 use crate::reader::Reader;

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use vipward_manifest::MainProcess;
+use vipward_sys::main_process::MainProcess;
 use vipward_sys::mounts::{Mount, Mounts};
 
 use crate::{Balancer, Listener, process, sockets};

@@ -40,8 +40,9 @@ pub use non_configuration::NonConfiguration;
 pub use privacy::is_private;
 pub use recommendation::exclusions;
 pub use tls_server::TlsServer;
-pub use vipward_manifest::Proxy;
-use vipward_manifest::{Locator, MainProcess};
+use vipward_manifest::Locator;
+use vipward_sys::main_process::MainProcess;
+pub use vipward_sys::main_process::Proxy;
 use vipward_sys::procfs;
 
 const TIME_LIMIT: Duration = Duration::from_secs(20);

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use vipward_manifest::MainProcess;
+use vipward_sys::main_process::MainProcess;
 use vipward_sys::procfs;
 
 const PROGRAM_DIRECTORIES: [&str; 4] =

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use vipward_manifest::printable;
 use vipward_sys::file::read_regular;
+use vipward_sys::terminal::printable;
 
 use crate::Files;
 use crate::listener::Declared;

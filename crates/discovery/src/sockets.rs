@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
 
-use vipward_manifest::MainProcess;
+use vipward_sys::main_process::MainProcess;
 use vipward_sys::procfs;
 use vipward_sys::tcp_table::{self, TcpState};
 

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipward_manifest::{Proxy, Recommendation};
+use vipward_manifest::Recommendation;
+use vipward_sys::main_process::Proxy;
 
 use crate::DiscoveredSettings;
 use crate::arbiter::ImportArbiter;

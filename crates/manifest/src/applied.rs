@@ -30,10 +30,10 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
+use vipward_sys::main_process::{MASTER_TITLE, Proxy};
 use vipward_sys::procfs::{self, Process};
 
-use crate::main_process::MASTER_TITLE;
-use crate::{Hash, Locator, Proxy};
+use crate::{Hash, Locator};
 
 /// The state of the load balancer that `consistency.applied` names.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use vipward_sys::redaction::{Audience, program_name};
+use vipward_sys::terminal::printable;
 
-use crate::printable::printable;
 use crate::{Entry, EntryName, FileFacts, Manifest};
 
 /// An entry that differs between two nodes.

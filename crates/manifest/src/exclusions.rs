@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use globset::Glob;
+use vipward_sys::main_process::Proxy;
 
 use crate::Locator;
 
@@ -25,38 +26,6 @@ const EARLIER_CERTIFICATES: &str = "*.{key,pem}";
 const LIBRARIES: &str = "{*_*.so,*.so.[0-9]*}";
 /// Version control data differs between two checkouts of one commit. In a submodule, `.git` is a file.
 const VERSION_CONTROL: [&str; 2] = ["!**/.{git,hg,svn,bzr}/**", "!**/.git"];
-
-/// A load balancer whose packages use a known layout.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Proxy {
-    /// Nginx, with its files in `/etc/nginx`.
-    Nginx,
-    /// HAProxy, with its files in `/etc/haproxy`.
-    Haproxy,
-}
-
-impl Proxy {
-    /// Both load balancers.
-    pub const ALL: [Self; 2] = [Self::Nginx, Self::Haproxy];
-
-    /// The name of the program, of its directory in `/etc` and of its pid file.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Nginx => "nginx",
-            Self::Haproxy => "haproxy",
-        }
-    }
-
-    /// The usual subdirectories, except those that the packages include whole.
-    #[must_use]
-    pub fn usual_directories(self) -> &'static [&'static str] {
-        match self {
-            Self::Nginx => &["conf.d", "default.d", "sites-available", "snippets"],
-            Self::Haproxy => &["conf.d", "errors", "maps"],
-        }
-    }
-}
 
 /// The keys of a generated `[consistency]` table. Exclusions include their leading `!`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

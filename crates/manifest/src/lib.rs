@@ -4,7 +4,6 @@
 //! block, supply the output of commands, and transfer entries between nodes.
 
 mod access;
-mod accounts;
 mod applied;
 mod compare;
 mod content;
@@ -16,11 +15,9 @@ mod external;
 mod lines;
 mod loaded_by;
 mod locator;
-mod main_process;
 mod mask;
 mod normalise;
 mod patterns;
-mod printable;
 pub mod pull;
 mod read;
 mod render;
@@ -32,7 +29,6 @@ mod walk;
 mod watch;
 
 pub use access::is_restricted;
-pub use accounts::Accounts;
 pub use applied::Load;
 pub use compare::*;
 pub use content::{ContentError, content};
@@ -40,17 +36,14 @@ pub use content_hashes::{ContentHash, ContentHasher};
 pub use digest::ParseHashError;
 pub use entry::*;
 pub use exclusions::{
-    BACKUP_NAMES, Proxy, Recommendation, exclusion, is_standard_exclusion, literal_pattern,
-    toml_string,
+    BACKUP_NAMES, Recommendation, exclusion, is_standard_exclusion, literal_pattern, toml_string,
 };
 pub use external::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, SharedConfigEntry};
 pub use loaded_by::{LoadedBy, is_template};
 pub use locator::Locator;
-pub use main_process::MainProcess;
 pub use mask::has_word;
 pub use normalise::{Hasher, MAX_IGNORED_LINE_LENGTH, Rules, Variables};
 pub use patterns::Patterns;
-pub use printable::*;
 pub use scan::{LoadHistory, Scanner};
 pub use settings::{RawScanSettings, ScanSettingsError, Settings};
 pub use unified::*;

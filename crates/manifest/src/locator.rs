@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use vipward_sys::file::Links;
+use vipward_sys::main_process::MainProcess;
 use vipward_sys::procfs::{self, Process};
 
-use crate::MainProcess;
 use crate::pull::STAGING_DIR;
 
 /// How to find the load balancer's main process.

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use anstyle::{AnsiColor, Style};
 
-use crate::printable::printable;
 use vipward_sys::redaction::Audience;
+use vipward_sys::terminal::printable;
 
 use crate::{Aspect, ContentDiff, DiffDocument, DifferenceKind, EntryDiff, EntryName, Hunk, Side};
 

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
+use vipward_sys::accounts::Accounts;
 use vipward_sys::file::Links;
 use vipward_sys::mounts::Mounts;
 
@@ -20,7 +21,6 @@ pub use self::history::LoadHistory;
 use self::unmounted::Unmounted;
 use self::versions::Versions;
 use crate::access::{READ, mode_or_acl_denies};
-use crate::accounts::Accounts;
 use crate::applied::{self, BalancerState, Instance, Load, Loaded, PreviousScan};
 use crate::external::ExternalInputs;
 use crate::read::{Content, ReadError, Reader, is_named_as_key};

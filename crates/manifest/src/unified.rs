@@ -12,8 +12,8 @@ use similar::{Algorithm, DiffOp, capture_diff_slices_deadline, group_diff_ops};
 
 use crate::exclusions::{exclusion, leftover_exclusion, toml_string};
 use crate::lines::{lines, split_break};
-use crate::printable::printable_bytes;
 use vipward_sys::redaction::Audience;
+use vipward_sys::terminal::printable_bytes;
 
 use crate::{Aspect, Difference, DifferenceKind, EntryName, Rules};
 

@@ -1,5 +1,6 @@
 //! Linux primitives that several of vipward's crates need.
 
+pub mod accounts;
 pub mod clock;
 pub mod duration;
 pub mod executable;
@@ -7,6 +8,7 @@ pub mod file;
 pub mod http;
 pub mod keyed_lock;
 pub mod machine_boot;
+pub mod main_process;
 pub mod mounts;
 pub mod netlink;
 pub mod process;
@@ -18,3 +20,4 @@ pub mod sock_diag;
 pub mod socket;
 pub mod systemd;
 pub mod tcp_table;
+pub mod terminal;

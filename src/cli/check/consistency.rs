@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings, scan_once};
-use vipward_manifest::{Accounts, EntryName};
+use vipward_manifest::EntryName;
+use vipward_sys::accounts::Accounts;
 
 use super::super::print::err;
 use super::Findings;

@@ -2,7 +2,8 @@
 
 use vipward_config::Consistency;
 use vipward_discovery::{Files, exclusions};
-use vipward_manifest::{printable, toml_string};
+use vipward_manifest::toml_string;
+use vipward_sys::terminal::printable;
 
 /// One warning for each recommended change. Blocks.
 pub(super) fn warnings(settings: &Consistency, files: &Files) -> Vec<String> {

@@ -7,7 +7,8 @@ use vipward_core::{GroupId, NodeId};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_host::checks::{CheckOutcome, run_once};
 use vipward_import::DiscoveredSettings;
-use vipward_manifest::{printable, toml_string};
+use vipward_manifest::toml_string;
+use vipward_sys::terminal::printable;
 
 use crate::cli::{block_on, print};
 use crate::site::fit::{self, CheckTable, Subject};

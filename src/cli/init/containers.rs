@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use vipward_discovery::{Balancer, Discovery, Frontend, Listener};
-use vipward_manifest::printable;
+use vipward_sys::terminal::printable;
 
 use super::plan::Plan;
 use crate::site::fit;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use vipward_config::{self as config, Config, ConfigProblem, NodeChoice};
-use vipward_manifest::Accounts;
+use vipward_sys::accounts::Accounts;
 use vipward_transport::Keys;
 
 use super::files::{self, NewFile};

@@ -8,7 +8,8 @@ use vipward_config::{CheckKind, Config};
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, Discovery};
 use vipward_host::checks::{CheckOutcome, run_once};
-use vipward_manifest::{Proxy, Recommendation};
+use vipward_manifest::Recommendation;
+use vipward_sys::main_process::Proxy;
 
 use super::containers;
 use super::groups::Group;

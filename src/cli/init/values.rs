@@ -211,10 +211,10 @@ pub(super) enum Balancer {
 
 impl Balancer {
     /// `None` for LVS, whose configuration is part of `vipward.toml`.
-    pub(super) fn proxy(self) -> Option<vipward_manifest::Proxy> {
+    pub(super) fn proxy(self) -> Option<vipward_sys::main_process::Proxy> {
         match self {
-            Self::Nginx => Some(vipward_manifest::Proxy::Nginx),
-            Self::Haproxy => Some(vipward_manifest::Proxy::Haproxy),
+            Self::Nginx => Some(vipward_sys::main_process::Proxy::Nginx),
+            Self::Haproxy => Some(vipward_sys::main_process::Proxy::Haproxy),
             Self::Lvs => None,
         }
     }

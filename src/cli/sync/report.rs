@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 use vipward_admin::api::ClientError;
 use vipward_config::ConfigErrors;
-use vipward_manifest::{DiffDocument, printable};
+use vipward_manifest::DiffDocument;
+use vipward_sys::terminal::printable;
 
 use super::SyncArgs;
 use crate::cli::operator::is_no_daemon;

@@ -12,7 +12,8 @@ use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
 use vipward_admin::api::{Client, ClientError};
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::{Load, LoadedBy, Locator, printable};
+use vipward_manifest::{Load, LoadedBy, Locator};
+use vipward_sys::terminal::printable;
 
 use super::conditions::{Condition, Unmet};
 use crate::site::config_test::ConfigTest;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use vipward_discovery::{Listener, TlsServer};
-use vipward_manifest::printable;
+use vipward_sys::terminal::printable;
 
 use super::{Checked, Handshake, Survey};
 use crate::site::{file_list, port_ranges};

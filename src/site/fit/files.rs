@@ -8,9 +8,10 @@ use vipward_core::NodeId;
 use vipward_discovery::{Balancer, is_private};
 use vipward_host::consistency::{Settings, unreadable_files};
 use vipward_manifest::{
-    Locator, Manifest, Patterns, Recommendation, exclusion, literal_pattern, printable, toml_string,
+    Locator, Manifest, Patterns, Recommendation, exclusion, literal_pattern, toml_string,
 };
 use vipward_sys::file::read_regular;
+use vipward_sys::terminal::printable;
 
 use super::Subject;
 use super::node_lines::NodeLines;

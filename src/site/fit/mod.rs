@@ -30,8 +30,8 @@ pub(crate) use summary::{headline, incomplete, second_program_warning, why_unkno
 use vipward_config::Config;
 use vipward_core::{NodeId, Timestamp};
 use vipward_discovery::{Balancer, Frontend, Listener, Protocol, Proxy, Purpose};
-use vipward_manifest::printable;
 use vipward_sys::clock;
+use vipward_sys::terminal::printable;
 
 use crate::blocking::block_on;
 use crate::site::{Ports, local_addresses};

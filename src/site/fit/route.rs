@@ -10,9 +10,9 @@ use tokio::time::timeout;
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::{CheckEffect, NodeId};
 use vipward_discovery::{Listener, Route, Site};
-use vipward_manifest::printable;
 use vipward_sys::http::{HttpClient, HttpOptions, HttpTarget, ProxyProtocol, Trust};
 use vipward_sys::redaction::Redacted;
+use vipward_sys::terminal::printable;
 
 use super::request::Request;
 use crate::site::destinations;

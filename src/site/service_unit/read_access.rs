@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use vipward_host::consistency::{Settings, unreadable_files};
-use vipward_manifest::{Accounts, EntryName, Manifest};
+use vipward_manifest::{EntryName, Manifest};
+use vipward_sys::accounts::Accounts;
 
 use super::{DROP_IN_DIRECTORY, ServiceUnit, is_denied};
 

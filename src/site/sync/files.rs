@@ -7,7 +7,8 @@ use anyhow::Result;
 use vipward_admin::api::SyncManifests;
 use vipward_discovery::Files;
 use vipward_manifest::pull::{Plan, PullContext};
-use vipward_manifest::{Difference, EntryName, Manifest, Patterns, compare, printable};
+use vipward_manifest::{Difference, EntryName, Manifest, Patterns, compare};
+use vipward_sys::terminal::printable;
 
 use crate::site::file_list;
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use vipward_discovery::Container;
-use vipward_manifest::Accounts;
+use vipward_sys::accounts::Accounts;
 use vipward_sys::quoting::shell_word;
 
 use crate::site::service_unit::SERVICE_USER;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::net::unix::UCred;
 use tokio::time::timeout;
-use vipward_manifest::Accounts;
+use vipward_sys::accounts::Accounts;
 
 /// How long to wait for the user name lookup before falling back to the numeric UID.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);

@@ -8,7 +8,7 @@ pub(crate) mod syntax;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use vipward_manifest::MainProcess;
+use vipward_sys::main_process::MainProcess;
 use vipward_sys::procfs;
 
 use self::paths::Paths;

@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
-use vipward_manifest::MainProcess;
+use vipward_sys::main_process::MainProcess;
 use vipward_sys::procfs;
 
 use crate::files::resolve;

@@ -19,8 +19,9 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 use vipward_core::Timestamp;
-use vipward_manifest::{Locator, MainProcess};
+use vipward_manifest::Locator;
 use vipward_sys::clock;
+use vipward_sys::main_process::MainProcess;
 use vipward_sys::procfs::{self, Process, read};
 
 use super::CheckError;

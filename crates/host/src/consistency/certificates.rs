@@ -37,7 +37,7 @@ fn warnings(files: &[PathBuf], monitored: bool) -> Vec<String> {
     let certificates: BTreeSet<PathBuf> = texts.flatten().flat_map(|text| named(&text)).collect();
 
     let warning = |path: &PathBuf| {
-        let shown = vipward_manifest::printable(&path.display().to_string());
+        let shown = vipward_sys::terminal::printable(&path.display().to_string());
         let validity = is_small_file(path).then(|| CertificateValidity::of_file(path)).flatten();
         let expiry = validity.and_then(|validity| expiry_warning(&shown, validity));
         let compared = files.iter().any(|file| file.starts_with(path));

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use vipward_manifest::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, printable};
+use vipward_manifest::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE};
 use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 use vipward_sys::redaction::{Redacted, command_name};
+use vipward_sys::terminal::printable;
 
 use super::Settings;
 

@@ -298,7 +298,7 @@ pub fn unreadable_files(manifest: &Manifest) -> Vec<(PathBuf, String)> {
 }
 
 fn problem((name, why): (&EntryName, &str)) -> String {
-    format!("{}: {}", name.describe(), vipward_manifest::printable(why))
+    format!("{}: {}", name.describe(), vipward_sys::terminal::printable(why))
 }
 
 /// An operator's message for each command that has failed, with its arguments and the end of its output.

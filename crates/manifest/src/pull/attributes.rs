@@ -13,11 +13,12 @@ use std::path::Path;
 use rustix::buffer::spare_capacity;
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
+use vipward_sys::terminal::{printable, printable_bytes};
 
 use super::PullError;
 use super::location::{FileLocation, Identity, open_directory, open_file, open_root};
+use crate::FileFacts;
 use crate::walk::is_private_directory;
-use crate::{FileFacts, printable, printable_bytes};
 
 pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 pub(super) const DEFAULT_ACL: &[u8] = b"system.posix_acl_default";

@@ -38,14 +38,14 @@ mod undo;
 
 use std::io;
 
+use vipward_sys::terminal::printable;
+
 pub use merge::Substitutions;
 pub use plan::{Plan, PlanError, PullItem, SANDBOXED};
 pub use preview::Preview;
 pub use stage::{PullContext, Staged, Staging};
 pub use swap::{CommitOutcome, Swapped};
 pub use undo::{Recovered, RolledBack, confirm_reload, recover};
-
-use crate::printable;
 
 /// The name of the staging directory in a pattern's fixed directory. Scans must skip it.
 pub const STAGING_DIR: &str = ".vipward-pull";

@@ -361,7 +361,7 @@ impl Planner<'_> {
         let refused = || {
             format!(
                 "is a link to {}, which no pattern declares on the other node",
-                crate::printable(text)
+                vipward_sys::terminal::printable(text)
             )
         };
         let target = resolve(&path, text).ok_or_else(refused)?;

@@ -5,6 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::Path;
 
+use vipward_sys::accounts::Accounts;
+use vipward_sys::terminal::printable;
+
 use super::attributes::Attributes;
 use super::location::{FileLocation, Identity};
 use super::plan::{Action, Change, MAX_FILE_SIZE, Plan, PullItem};
@@ -13,8 +16,8 @@ use super::stage::{self, PullContext, Staged};
 use super::transaction::{Transaction, unreachable};
 use super::{PullError, changed_meanwhile};
 use crate::{
-    Accounts, Contents, DiffDocument, DiffNodes, Difference, DifferenceKind, EntryDiff, EntryName,
-    Manifest, Rules, printable, unified,
+    Contents, DiffDocument, DiffNodes, Difference, DifferenceKind, EntryDiff, EntryName, Manifest,
+    Rules, unified,
 };
 
 /// The changes of a pull, of which none has been written yet.
@@ -87,7 +90,7 @@ impl Preview {
                 Some(NewVersion::File {
                     content: self.context.merge(&change, facts, fetched, old.as_ref())?,
                     mode: facts.mode,
-                    owner: self.accounts.owner(&change, facts, old.as_ref())?,
+                    owner: stage::owner(&self.accounts, &change, facts, old.as_ref())?,
                 })
             }
             Action::Link { text } => Some(NewVersion::Link { target: text.clone() }),
@@ -154,7 +157,8 @@ impl Preview {
     }
 
     fn entry(&self, file: &FileChange, nodes: &DiffNodes<'_>) -> EntryDiff {
-        let describe_link = |target: &[u8]| format!("a link to {}", crate::printable_bytes(target));
+        let describe_link =
+            |target: &[u8]| format!("a link to {}", vipward_sys::terminal::printable_bytes(target));
         let mut contents = Contents::default();
 
         let before = file.old.as_ref().map(|(identity, content)| {

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustix::fs::{Gid, Mode, OFlags, Uid};
+use vipward_sys::accounts::Accounts;
+use vipward_sys::terminal::printable;
 
 use super::attributes::Attributes;
 use super::crash_point::step;
@@ -16,9 +18,8 @@ use super::plan::{Action, Change, MAX_FILE_SIZE, Plan, PullItem};
 use super::record::Step;
 use super::transaction::{Transaction, over, unreachable};
 use super::{PullError, Swapped, changed_meanwhile, swap};
-use crate::accounts::Accounts;
 use crate::read::has_private_key;
-use crate::{EntryName, FileFacts, Rules, Settings, printable};
+use crate::{EntryName, FileFacts, Rules, Settings};
 
 /// The inputs of a pull other than its plan.
 #[derive(Clone)]
@@ -157,7 +158,7 @@ impl Staging {
                     || PullError::Refused(format!("{} was not fetched", printable(&change.path)));
                 let content = content.ok_or_else(missing)?;
                 let merged = self.setup.merge(change, facts, content, local.as_ref())?;
-                let owner = self.accounts.owner(change, facts, local.as_ref())?;
+                let owner = owner(&self.accounts, change, facts, local.as_ref())?;
                 let attributes = Attributes::for_new_version(&change.place, local.as_ref())?;
                 attributes.require_access_like(facts, &change.path)?;
 
@@ -241,32 +242,28 @@ impl PullContext {
     }
 }
 
-impl Accounts {
-    /// The user and group IDs for the new file.
-    pub(super) fn owner(
-        &self,
-        change: &Change,
-        facts: &FileFacts,
-        local: Option<&(Identity, Vec<u8>)>,
-    ) -> Result<(u32, u32), PullError> {
-        let here = change.here.as_ref().and_then(|entry| entry.file.as_ref());
-        let same = here.filter(|here| here.owner == facts.owner && here.group == facts.group);
-        if let (Some(_), Some((identity, _))) = (same, local)
-            && !identity.is_link()
-        {
-            return Ok(identity.owner());
-        }
-
-        let unknown = |what: &str, name: &str| {
-            let (path, name) = (printable(&change.path), printable(name));
-            PullError::Refused(format!(
-                "{path} cannot be pulled: this machine has no {what} {name}"
-            ))
-        };
-        let user = self.uid(&facts.owner).ok_or_else(|| unknown("user", &facts.owner))?;
-        let group = self.gid(&facts.group).ok_or_else(|| unknown("group", &facts.group))?;
-        Ok((user, group))
+/// The user and group IDs for the new file.
+pub(super) fn owner(
+    accounts: &Accounts,
+    change: &Change,
+    facts: &FileFacts,
+    local: Option<&(Identity, Vec<u8>)>,
+) -> Result<(u32, u32), PullError> {
+    let here = change.here.as_ref().and_then(|entry| entry.file.as_ref());
+    let same = here.filter(|here| here.owner == facts.owner && here.group == facts.group);
+    if let (Some(_), Some((identity, _))) = (same, local)
+        && !identity.is_link()
+    {
+        return Ok(identity.owner());
     }
+
+    let unknown = |what: &str, name: &str| {
+        let (path, name) = (printable(&change.path), printable(name));
+        PullError::Refused(format!("{path} cannot be pulled: this machine has no {what} {name}"))
+    };
+    let user = accounts.uid(&facts.owner).ok_or_else(|| unknown("user", &facts.owner))?;
+    let group = accounts.gid(&facts.group).ok_or_else(|| unknown("group", &facts.group))?;
+    Ok((user, group))
 }
 
 /// Reads the current local file, which must still match the entry that was compared.

@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
 use rustix::fs::{Gid, Mode, Uid};
+use vipward_sys::terminal::printable;
 
 use super::crash_point::step;
 use super::location::{FileLocation, Identity, exchange, move_to, open_directory};
@@ -13,7 +14,7 @@ use super::record::{Stage, Step};
 use super::transaction::{Transaction, over};
 use super::undo::{self, RolledBack};
 use super::{PullError, changed_meanwhile};
-use crate::{Manifest, compare, printable};
+use crate::{Manifest, compare};
 
 /// The state of the cleanup after a commit.
 #[derive(Debug)]

@@ -6,12 +6,13 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use rustix::fs::{AtFlags, Mode, OFlags};
+use vipward_sys::terminal::printable;
 
 use super::crash_point::step;
 use super::location::{FileLocation, exchange, look, open_directory, open_root};
 use super::record::{Record, RecordStore, Stage, Step};
 use super::{PullError, STAGING_DIR, changed_meanwhile, undo};
-use crate::{Manifest, printable};
+use crate::Manifest;
 
 /// A pull in progress: its record and its open staging directories.
 pub(super) struct Transaction {

@@ -6,13 +6,13 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Dir, FileType};
+use vipward_sys::terminal::printable;
 
 use super::crash_point::step;
 use super::location::{Identity, exchange, look, move_to, open_directory, open_root};
 use super::plan::MAX_FILE_SIZE;
 use super::record::{Record, RecordStore, Stage, Step};
 use super::{PullError, STAGING_DIR, backup};
-use crate::printable;
 
 /// The result of a successful rollback.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

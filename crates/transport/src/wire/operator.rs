@@ -8,7 +8,7 @@ use vipward_core::{
     OperatorAnswer, OperatorRequest, OperatorResult, PeerCommand, Refusal, SendNumber, Switchover,
     Waiver,
 };
-use vipward_manifest::printable;
+use vipward_sys::terminal::printable;
 
 use super::{FromPeer, Names, WireError, WireStanding, boot, bounds, digest, micros};
 

@@ -30,7 +30,11 @@ impl Accounts {
     }
 
     /// Reads both files completely, or fails. A pull sets file owners, so it cannot use a partial list.
-    pub(crate) fn read_all() -> io::Result<Self> {
+    ///
+    /// # Errors
+    ///
+    /// If either file cannot be read.
+    pub fn read_all() -> io::Result<Self> {
         let read = |path| IdMap::read(Path::new(path), u64::MAX);
         Ok(Self { users: read(PASSWD)?, groups: read(GROUP)? })
     }
@@ -54,12 +58,14 @@ impl Accounts {
     }
 
     /// The user as a manifest records it: by name, or by ID if it has no name.
-    pub(crate) fn user_label(&self, uid: u32) -> Arc<str> {
+    #[must_use]
+    pub fn user_label(&self, uid: u32) -> Arc<str> {
         self.users.label(uid)
     }
 
     /// The group as a manifest records it: by name, or by ID if it has no name.
-    pub(crate) fn group_label(&self, gid: u32) -> Arc<str> {
+    #[must_use]
+    pub fn group_label(&self, gid: u32) -> Arc<str> {
         self.groups.label(gid)
     }
 

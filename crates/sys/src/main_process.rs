@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use vipward_sys::mounts::Mounts;
-use vipward_sys::procfs::{self, Process};
-
-use crate::Proxy;
+use crate::mounts::Mounts;
+use crate::procfs::{self, Process};
 
 const NAMES: [(&str, Proxy); 6] = [
     ("nginx", Proxy::Nginx),
@@ -16,9 +14,39 @@ const NAMES: [(&str, Proxy); 6] = [
     ("hapee", Proxy::Haproxy),
 ];
 /// In the process title of nginx, the original command line follows this text.
-pub(crate) const MASTER_TITLE: &str = ": master process";
+pub const MASTER_TITLE: &str = ": master process";
+
+/// A load balancer whose packages use a known layout.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Proxy {
+    /// Nginx, with its files in `/etc/nginx`.
+    Nginx,
+    /// HAProxy, with its files in `/etc/haproxy`.
+    Haproxy,
+}
 
 impl Proxy {
+    /// Both load balancers.
+    pub const ALL: [Self; 2] = [Self::Nginx, Self::Haproxy];
+
+    /// The name of the program, of its directory in `/etc` and of its pid file.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Nginx => "nginx",
+            Self::Haproxy => "haproxy",
+        }
+    }
+
+    /// The usual subdirectories, except those that the packages include whole.
+    #[must_use]
+    pub fn usual_directories(self) -> &'static [&'static str] {
+        match self {
+            Self::Nginx => &["conf.d", "default.d", "sites-available", "snippets"],
+            Self::Haproxy => &["conf.d", "errors", "maps"],
+        }
+    }
+
     /// The software that the name of a process, unit, file or directory suggests.
     #[must_use]
     pub fn suggested_by(name: &str) -> Option<Self> {
