@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use vipward_discovery::{Balancer, Container, Engine, Proxy};
-use vipward_manifest::{LoadedBy, Patterns, is_template, toml_string};
+use vipward_manifest::{LoadedBy, Patterns, is_template};
 use vipward_sys::file::Links;
+use vipward_sys::quoting::toml_string;
 use vipward_sys::quoting::{shell_line, shell_word};
 use vipward_sys::terminal::printable;
 

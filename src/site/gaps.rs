@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use vipward_config::{Config, Consistency, Group};
 use vipward_core::NodeId;
 use vipward_discovery::Balancer;
-use vipward_manifest::{exclusion, toml_string};
+use vipward_manifest::exclusion;
+use vipward_sys::quoting::toml_string;
 use vipward_sys::terminal::printable;
 
 use super::container::unread_files_warning;

@@ -11,8 +11,9 @@ use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread
 use vipward_discovery::is_private;
 use vipward_host::consistency::{Settings, unreadable_files};
 use vipward_manifest::pull::SANDBOXED;
-use vipward_manifest::{Locator, Manifest, Patterns, exclusion, toml_string};
+use vipward_manifest::{Locator, Manifest, Patterns, exclusion};
 use vipward_sys::accounts::Accounts;
+use vipward_sys::quoting::toml_string;
 
 pub(crate) use self::read_access::ReadAccess;
 

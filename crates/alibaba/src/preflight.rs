@@ -10,7 +10,7 @@ use crate::api::Api;
 use crate::metadata::Session;
 use crate::moves::{MODIFY_ROUTE, Step};
 use crate::read::{self, DESCRIBE_EIPS, DESCRIBE_ROUTES, ECS_INSTANCE, State};
-use crate::reply::{DRY_RUN_PASSED, describe, printable};
+use crate::reply::{DRY_RUN_PASSED, describe, excerpt};
 use crate::settings::{Address, Settings};
 
 /// What a preflight found.
@@ -172,7 +172,7 @@ async fn other_public_ip(
     ];
     let eips = read::eips(api, filter).await?;
     let other = eips.iter().find(|eip| eip.allocation_id != allocation_id);
-    let other = other.map(|eip| printable(&eip.allocation_id));
+    let other = other.map(|eip| excerpt(&eip.allocation_id));
     Ok(other.or_else(|| from_metadata.map(|ip| ip.to_string())))
 }
 

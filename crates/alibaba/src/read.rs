@@ -7,7 +7,7 @@ use serde::Deserialize;
 use vipward_core::CallOutcome;
 
 use crate::api::Api;
-use crate::reply::{error, printable};
+use crate::reply::{error, excerpt};
 use crate::settings::Address;
 use crate::sign::Parameters;
 
@@ -107,8 +107,8 @@ impl Eip {
     }
 
     fn state(&self) -> State {
-        let holder = printable(self.instance_id.as_deref().unwrap_or_default());
-        let kind = printable(self.instance_type.as_deref().unwrap_or_default());
+        let holder = excerpt(self.instance_id.as_deref().unwrap_or_default());
+        let kind = excerpt(self.instance_type.as_deref().unwrap_or_default());
         match self.status.as_str() {
             "Available" => State::Free,
             "InUse" if holder.is_empty() => State::Changing,
@@ -127,7 +127,7 @@ impl RouteEntry {
         // An ECMP route has several next hops, and so belongs to no node.
         let hops = self.next_hops.iter().flat_map(|hops| &hops.next_hop);
         let hops: Vec<&str> = hops.map(|hop| hop.next_hop_id.as_str()).collect();
-        let holder = printable(&hops.join(","));
+        let holder = excerpt(&hops.join(","));
         if holder.is_empty() { State::Free } else { State::Held(holder) }
     }
 }

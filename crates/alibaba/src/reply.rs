@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use vipward_cloud::ProviderResponse;
 use vipward_core::CallOutcome;
+use vipward_sys::terminal::escape_within;
 
 /// Patterns of error codes; `*` matches any text. The HTTP status does not tell these classes apart.
 const BUSY: [&str; 12] = [
@@ -51,15 +52,15 @@ pub(crate) fn error(what: impl Into<Arc<str>>) -> CallOutcome {
     CallOutcome::Error { what: what.into() }
 }
 
-/// Limits text from the API to one short, printable word.
-pub(crate) fn printable(text: &str) -> String {
-    text.chars().filter(char::is_ascii_graphic).take(128).collect()
+/// Escapes and truncates text from the API.
+pub(crate) fn excerpt(text: &str) -> String {
+    escape_within(text, 128)
 }
 
 /// The error code of a response, if it has one.
 pub(crate) fn code(body: &[u8]) -> Option<String> {
     let envelope: Envelope = serde_json::from_slice(body).ok()?;
-    envelope.code.as_deref().map(printable)
+    envelope.code.as_deref().map(excerpt)
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(
@@ -68,8 +69,8 @@ pub(crate) fn parse<T: DeserializeOwned>(
     body: &[u8],
 ) -> ProviderResponse<T> {
     let Envelope { request_id, code } = serde_json::from_slice(body).unwrap_or_default();
-    let request_id: Option<Arc<str>> = request_id.map(|id| printable(&id).into());
-    let code = code.map(|code| printable(&code)).filter(|code| !code.is_empty());
+    let request_id: Option<Arc<str>> = request_id.map(|id| excerpt(&id).into());
+    let code = code.map(|code| excerpt(&code)).filter(|code| !code.is_empty());
     let result = match (status, code) {
         (200, None) if request_id.is_some() => serde_json::from_slice(body)
             .map_err(|_| error("the response lacks a required field, or has an invalid one")),

@@ -357,7 +357,7 @@ fn errors_are_classified_by_their_code() {
     }
 
     assert_eq!(outcome(failure(400, "Throttling.Api")), CallOutcome::THROTTLED);
-    assert_eq!(outcome(failure(400, "InvalidIp.\nIpAssigned")), refused("InvalidIp.IpAssigned"));
+    assert_eq!(outcome(failure(400, "InvalidIp.\nIpAssigned")), refused("InvalidIp.\\nIpAssigned"));
 
     for unknown in [
         failure(400, "LastTokenProcessing"),

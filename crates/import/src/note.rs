@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use vipward_sys::terminal::escape;
+
 use crate::secrets::before_secret;
 
 /// A line in a keepalived configuration file.
@@ -46,7 +48,7 @@ pub struct Note {
 
 impl Note {
     pub(crate) fn new(kind: NoteKind, at: Option<&ConfLocation>, text: impl Into<String>) -> Self {
-        Self { kind, at: at.cloned(), text: clean(&text.into()) }
+        Self { kind, at: at.cloned(), text: escape(&text.into()) }
     }
 
     pub(crate) fn info(at: &ConfLocation, text: impl Into<String>) -> Self {
@@ -71,7 +73,7 @@ impl Note {
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(at) = &self.at {
-            write!(f, "{}: ", clean(&at.to_string()))?;
+            write!(f, "{}: ", escape(&at.to_string()))?;
         }
         match self.kind {
             NoteKind::Gap(number) => write!(f, "GAP {number}: ")?,
@@ -93,18 +95,18 @@ pub struct ImportError {
 
 impl ImportError {
     pub(crate) fn at(place: &ConfLocation, text: impl Into<String>) -> Self {
-        Self { at: Some(place.clone()), text: clean(&text.into()) }
+        Self { at: Some(place.clone()), text: escape(&text.into()) }
     }
 
     pub(crate) fn whole(text: impl Into<String>) -> Self {
-        Self { at: None, text: clean(&text.into()) }
+        Self { at: None, text: escape(&text.into()) }
     }
 }
 
 impl fmt::Display for ImportError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(at) = &self.at {
-            write!(f, "{}: ", clean(&at.to_string()))?;
+            write!(f, "{}: ", escape(&at.to_string()))?;
         }
         f.write_str(&self.text)
     }
@@ -112,27 +114,10 @@ impl fmt::Display for ImportError {
 
 impl std::error::Error for ImportError {}
 
-/// Whether a character controls the terminal, breaks the line or disguises text.
-pub(crate) fn is_hidden(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-        || matches!(c, '\u{200e}' | '\u{200f}' | '\u{feff}')
-}
-
-/// Replaces the characters that would break the line or control the terminal.
-pub(crate) fn clean(text: &str) -> String {
-    let shown = |c: char| match c {
-        '\t' => ' ',
-        c if is_hidden(c) => '\u{fffd}',
-        c => c,
-    };
-    text.chars().map(shown).collect()
-}
-
 /// Quotes and truncates user text for a message. A password or key is left out, with the rest of the text.
 pub(crate) fn shown(text: &str) -> String {
     const MAX_QUOTED_CHARS: usize = 80;
     let cut: String = before_secret(text).chars().take(MAX_QUOTED_CHARS).collect();
     let dots = if cut.len() < text.len() { "..." } else { "" };
-    format!("\"{}\"{dots}", clean(&cut))
+    format!("\"{}\"{dots}", escape(&cut))
 }

@@ -1,11 +1,12 @@
 //! Translates notify commands into `[hooks]`.
 
+use vipward_sys::quoting::shell_line;
+
 use crate::command::{Notify, NotifyEvent};
 use crate::merge::{MergedGroup, Owner};
 use crate::node::Node;
 use crate::note::Note;
 use crate::plan::{Annotated, Gaps, Group, Hooks};
-use crate::shell::quoted;
 
 /// The maximum number of commands in a hook.
 const MAX_COMMANDS: usize = 16;
@@ -106,11 +107,10 @@ fn scoped(command: &Command<'_>, everywhere: &[Scope<'_>]) -> Annotated<Vec<Stri
     let words = if command.scopes.len() == everywhere.len() {
         command.words.clone()
     } else {
-        let quoted: Vec<String> = command.words.iter().map(|word| quoted(word)).collect();
         let line = format!(
             "case $VIPWARD_GROUP/$VIPWARD_NODE in {}) exec {};; esac",
             patterns.join("|"),
-            quoted.join(" ")
+            shell_line(&command.words)
         );
         vec!["/bin/sh".to_owned(), "-c".to_owned(), line]
     };

@@ -70,16 +70,6 @@ fn is_log(file: &str) -> bool {
         || variable(file).is_some_and(|name| name.to_lowercase().starts_with("log"))
 }
 
-/// Quotes a word for the shell.
-pub(crate) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:,@%".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', "'\\''"))
-    }
-}
-
 /// The only statement in `$(...)`.
 pub(crate) fn substitution(word: &str) -> Option<Statement> {
     let inner = word.strip_prefix("$(")?.strip_suffix(')')?;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use vipward_sys::quoting::shell_word;
+
 use crate::checks::{CheckKind, found};
 use crate::instance::{Track, TrackKind, VrrpInstance};
 use crate::merge::MergedGroup;
 use crate::node::{Node, Process, Script};
 use crate::note::{ImportError, Note, shown};
 use crate::plan::{Annotated, Check, Effect, Gaps, Group, name};
-use crate::shell::quoted;
 
 const MAX_CHECKS: usize = 64;
 const MAX_WEIGHT: u8 = 253;
@@ -201,9 +202,9 @@ fn reversed(kind: Annotated<CheckKind>, track: &Track) -> Annotated<CheckKind> {
         return kind;
     }
     let line = match &kind.value {
-        CheckKind::Process(name) => format!("! pidof {}", quoted(name)),
+        CheckKind::Process(name) => format!("! pidof {}", shell_word(name)),
         CheckKind::Interface(name) => {
-            format!("! grep -q 1 /sys/class/net/{}/carrier", quoted(name))
+            format!("! grep -q 1 /sys/class/net/{}/carrier", shell_word(name))
         }
         CheckKind::Unit(_) | CheckKind::Tcp(_) | CheckKind::Http(_) | CheckKind::Command(_) => {
             return kind;

@@ -5,10 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vipward_sys::quoting::shell_word;
+
 use crate::checks::{CheckKind, probe};
 use crate::sandbox::{SERVICES, privileged};
 use crate::scripts::{Inspection, tokens};
-use crate::shell::{Condition, Statement, assignment, file_name, quoted, substitution, variable};
+use crate::shell::{Condition, Statement, assignment, file_name, substitution, variable};
 
 /// A script that stops keepalived exactly when one probe fails.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -84,7 +86,7 @@ fn filtered_list(words: &[&str]) -> Option<CheckKind> {
         return None;
     }
 
-    let quote = |word: &&str| if *word == "|" { "|".to_owned() } else { quoted(word) };
+    let quote = |word: &&str| if *word == "|" { "|".to_owned() } else { shell_word(word) };
     let line = words.iter().map(quote).collect::<Vec<_>>().join(" ") + " | grep -q .";
     Some(CheckKind::Command(vec!["/bin/sh".to_owned(), "-c".to_owned(), line]))
 }

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use vipward_manifest::Recommendation;
 use vipward_sys::main_process::Proxy;
+use vipward_sys::quoting::{toml_key, toml_string};
+use vipward_sys::terminal::escape;
 
 use crate::DiscoveredSettings;
 use crate::arbiter::ImportArbiter;
 use crate::checks::CheckKind;
 use crate::lvs::Lvs;
-use crate::note::{Note, NoteKind, clean, is_hidden};
+use crate::note::{Note, NoteKind};
 use crate::plan::{Annotated, Check, Effect, Group, Hooks, LineRange, Plan, PlannedAddress, Voter};
 
 /// The column at which a trailing comment begins, if there is room.
@@ -39,9 +41,9 @@ pub(crate) fn toml(plan: &Plan, main: &str, discovered: Option<&DiscoveredSettin
     );
 
     out.text.push('\n');
-    out.row("cluster = ", &quote(&plan.cluster.value), &plan.cluster);
+    out.row("cluster = ", &toml_string(&plan.cluster.value), &plan.cluster);
     out.text.push_str("\n[timing]\n");
-    out.row("heartbeat_interval = ", &quote(&span(plan.heartbeat.value)), &plan.heartbeat);
+    out.row("heartbeat_interval = ", &toml_string(&span(plan.heartbeat.value)), &plan.heartbeat);
     if let Some(misses) = &plan.misses {
         out.row("misses             = ", &misses.value.to_string(), misses);
     }
@@ -64,9 +66,9 @@ pub(crate) fn toml(plan: &Plan, main: &str, discovered: Option<&DiscoveredSettin
 
     if let Some(provider) = &plan.provider {
         out.text.push_str("\n[cloud]\n");
-        out.row("provider = ", &quote(provider.value), provider);
+        out.row("provider = ", &toml_string(provider.value), provider);
         if let Some(region) = &plan.region {
-            out.row("region   = ", &quote(&region.value), region);
+            out.row("region   = ", &toml_string(&region.value), region);
         }
     }
 
@@ -118,7 +120,7 @@ impl TomlWriter {
     fn comment(&mut self, indent: &str, text: &str) {
         let mut line = format!("{indent}#");
         let begin = line.len();
-        for word in clean(text).split(' ').filter(|word| !word.is_empty()) {
+        for word in escape(text).split(' ').filter(|word| !word.is_empty()) {
             if line.len() > begin && line.chars().count() + word.chars().count() >= WIDTH {
                 self.text.push_str(&line);
                 self.text.push('\n');
@@ -205,19 +207,19 @@ impl TomlWriter {
         self.text.push_str(&line);
         if !behind.is_empty() {
             let blanks = start - length;
-            let _ = write!(self.text, "{:blanks$}# {}", "", clean(&behind));
+            let _ = write!(self.text, "{:blanks$}# {}", "", escape(&behind));
         }
         self.text.push('\n');
     }
 
     fn voter(&mut self, voter: &Voter) {
         self.text.push_str("[[nodes]]\n");
-        self.row("name  = ", &quote(&voter.name.value), &voter.name);
+        self.row("name  = ", &toml_string(&voter.name.value), &voter.name);
         if voter.witness {
             self.text.push_str("role  = \"witness\"\n");
         }
         let links: Vec<String> =
-            voter.links.value.iter().map(|link| quote(&link.to_string())).collect();
+            voter.links.value.iter().map(|link| toml_string(&link.to_string())).collect();
         self.row("links = ", &format!("[{}]", links.join(", ")), &voter.links);
     }
 
@@ -228,7 +230,7 @@ impl TomlWriter {
         };
         self.text.push('\n');
         self.comment("", &format!("Create the {key} and grant access to it; see docs/arbiter.md."));
-        let _ = writeln!(self.text, "[arbiter]\nkind = \"{kind}\"\n{key} = {}", quote(name));
+        let _ = writeln!(self.text, "[arbiter]\nkind = \"{kind}\"\n{key} = {}", toml_string(name));
     }
 
     fn group(&mut self, group: &Group) {
@@ -239,14 +241,18 @@ impl TomlWriter {
             &Annotated { value: (), from: group.name.from.clone(), notes: Vec::new() },
         );
         let name = Annotated { from: Vec::new(), ..group.name.clone() };
-        self.row("name     = ", &quote(&name.value), &name);
+        self.row("name     = ", &toml_string(&name.value), &name);
 
-        let nodes: Vec<String> =
-            group.priority.value.iter().map(|(node, it)| format!("{} = {it}", key(node))).collect();
+        let nodes: Vec<String> = group
+            .priority
+            .value
+            .iter()
+            .map(|(node, it)| format!("{} = {it}", toml_key(node)))
+            .collect();
         self.row("priority = ", &format!("{{ {} }}", nodes.join(", ")), &group.priority);
         self.row("preempt  = ", &group.preempt.value.to_string(), &group.preempt);
         if let Some(delay) = &group.preempt_delay {
-            self.row("preempt_delay = ", &quote(&span(delay.value)), delay);
+            self.row("preempt_delay = ", &toml_string(&span(delay.value)), delay);
         }
 
         for note in &group.notes {
@@ -279,11 +285,11 @@ impl TomlWriter {
 
     fn check(&mut self, check: &Check) {
         let (name, value) = match &check.kind.value {
-            CheckKind::Process(name) => ("process", quote(name)),
-            CheckKind::Unit(name) => ("unit", quote(name)),
-            CheckKind::Tcp(addr) => ("tcp", quote(&addr.to_string())),
-            CheckKind::Http(url) => ("http", quote(url)),
-            CheckKind::Interface(name) => ("interface", quote(name)),
+            CheckKind::Process(name) => ("process", toml_string(name)),
+            CheckKind::Unit(name) => ("unit", toml_string(name)),
+            CheckKind::Tcp(addr) => ("tcp", toml_string(&addr.to_string())),
+            CheckKind::Http(url) => ("http", toml_string(url)),
+            CheckKind::Interface(name) => ("interface", toml_string(name)),
             CheckKind::Command(words) => ("command", array(words)),
         };
         let width = name.len().max("interval".len());
@@ -295,15 +301,15 @@ impl TomlWriter {
             &Annotated { value: (), from: check.name.from.clone(), notes: Vec::new() },
         );
         let named = Annotated { from: Vec::new(), ..check.name.clone() };
-        self.row(&key("name"), &quote(&named.value), &named);
+        self.row(&key("name"), &toml_string(&named.value), &named);
         self.row(&key(name), &value, &check.kind);
 
         if let Some(grace) = &check.grace {
-            self.row(&key("grace"), &quote(&span(grace.value)), grace);
+            self.row(&key("grace"), &toml_string(&span(grace.value)), grace);
         }
-        self.row(&key("interval"), &quote(&span(check.interval.value)), &check.interval);
+        self.row(&key("interval"), &toml_string(&span(check.interval.value)), &check.interval);
         if let Some(timeout) = &check.timeout {
-            self.row(&key("timeout"), &quote(&span(timeout.value)), timeout);
+            self.row(&key("timeout"), &toml_string(&span(timeout.value)), timeout);
         }
         let _ = writeln!(self.text, "{}{}\n{}{}", key("rise"), check.rise, key("fall"), check.fall);
 
@@ -448,50 +454,33 @@ pub(crate) fn span(duration: Duration) -> String {
     if millis.is_multiple_of(1000) { format!("{}s", millis / 1000) } else { format!("{millis}ms") }
 }
 
-/// A name as a key.
-fn key(name: &str) -> String {
-    let bare = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
-    if bare { name.to_owned() } else { quote(name) }
-}
-
-/// A basic string of TOML.
-pub(crate) fn quote(text: &str) -> String {
-    let mut quoted = String::from("\"");
-    for c in text.chars() {
-        match c {
-            '"' => quoted.push_str("\\\""),
-            '\\' => quoted.push_str("\\\\"),
-            c if is_hidden(c) => {
-                let _ = write!(quoted, "\\u{:04X}", u32::from(c));
-            }
-            c => quoted.push(c),
-        }
-    }
-    quoted.push('"');
-    quoted
-}
-
 pub(crate) fn array(words: &[String]) -> String {
-    format!("[{}]", words.iter().map(|word| quote(word)).collect::<Vec<_>>().join(", "))
+    format!("[{}]", words.iter().map(|word| toml_string(word)).collect::<Vec<_>>().join(", "))
 }
 
 /// Formats an address that is configured on an interface.
 fn placed(kind: &str, ip: IpAddr, interface: Option<&String>) -> String {
-    let interface = interface.map_or_else(String::new, |it| format!(", interface = {}", quote(it)));
+    let interface =
+        interface.map_or_else(String::new, |it| format!(", interface = {}", toml_string(it)));
     format!("{{ kind = \"{kind}\", ip = \"{ip}\"{interface} }}")
 }
 
 fn moved(moved: &PlannedAddress) -> String {
     match moved {
         PlannedAddress::ElasticIp { allocation, private_ip } => {
-            let ips: Vec<String> =
-                private_ip.iter().map(|(node, ip)| format!("{} = \"{ip}\"", key(node))).collect();
+            let ips: Vec<String> = private_ip
+                .iter()
+                .map(|(node, ip)| format!("{} = \"{ip}\"", toml_key(node)))
+                .collect();
             let bound = if ips.is_empty() {
                 String::new()
             } else {
                 format!(", private_ip = {{ {} }}", ips.join(", "))
             };
-            format!("{{ kind = \"elastic-ip\", allocation_id = {}{bound} }}", quote(allocation))
+            format!(
+                "{{ kind = \"elastic-ip\", allocation_id = {}{bound} }}",
+                toml_string(allocation)
+            )
         }
         PlannedAddress::SecondaryIp { ip, interface } => {
             placed("secondary-ip", *ip, interface.as_ref())
@@ -500,7 +489,7 @@ fn moved(moved: &PlannedAddress) -> String {
         PlannedAddress::Route { destination, tables } => {
             format!(
                 "{{ kind = \"route\", destination = {}, route_tables = {} }}",
-                quote(destination),
+                toml_string(destination),
                 array(tables)
             )
         }

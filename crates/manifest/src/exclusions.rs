@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use globset::Glob;
 use vipward_sys::main_process::Proxy;
+use vipward_sys::quoting::toml_string;
 
 use crate::Locator;
 
@@ -173,12 +174,6 @@ pub fn is_standard_exclusion(pattern: &str) -> bool {
 
 fn is_match(pattern: &str, path: &Path) -> bool {
     Glob::new(pattern).is_ok_and(|glob| glob.compile_matcher().is_match(path))
-}
-
-/// Quotes text as a TOML string, whose escapes include those that JSON output uses.
-#[must_use]
-pub fn toml_string(text: &str) -> String {
-    serde_json::Value::from(text).to_string().replace('\x7f', "\\u007f")
 }
 
 /// The pattern that matches only `path`, also as one of several alternatives in braces.

@@ -36,7 +36,7 @@ pub use content_hashes::{ContentHash, ContentHasher};
 pub use digest::ParseHashError;
 pub use entry::*;
 pub use exclusions::{
-    BACKUP_NAMES, Recommendation, exclusion, is_standard_exclusion, literal_pattern, toml_string,
+    BACKUP_NAMES, Recommendation, exclusion, is_standard_exclusion, literal_pattern,
 };
 pub use external::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, SharedConfigEntry};
 pub use loaded_by::{LoadedBy, is_template};

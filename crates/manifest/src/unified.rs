@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use similar::{Algorithm, DiffOp, capture_diff_slices_deadline, group_diff_ops};
 
-use crate::exclusions::{exclusion, leftover_exclusion, toml_string};
+use crate::exclusions::{exclusion, leftover_exclusion};
 use crate::lines::{lines, split_break};
+use vipward_sys::quoting::toml_string;
 use vipward_sys::redaction::Audience;
 use vipward_sys::terminal::printable_bytes;
 

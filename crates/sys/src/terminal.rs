@@ -6,7 +6,23 @@ use std::fmt::Write as _;
 /// The maximum number of characters shown. The remainder is reported as a byte count.
 const MAX_CHARS: usize = 2_000;
 
-/// Escapes control and invisible characters, and truncates the text to 2,000 characters.
+/// Escapes control and invisible characters, for a message on one line. A tab becomes a space.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    escape_within(text, usize::MAX)
+}
+
+/// Like [`escape`], but returns only the first `max_chars` characters of the result.
+#[must_use]
+pub fn escape_within(text: &str, max_chars: usize) -> String {
+    let mut shown = String::new();
+    for character in text.chars().take(max_chars) {
+        push(&mut shown, if character == '\t' { ' ' } else { character });
+    }
+    shown.chars().take(max_chars).collect()
+}
+
+/// Like [`escape`], for a path or a file's line: keeps tabs, and counts the bytes beyond 2,000 characters.
 #[must_use]
 pub fn printable(text: &str) -> String {
     printable_bytes(text.as_bytes())
@@ -48,23 +64,24 @@ fn cut(mut shown: String, left: usize) -> String {
     shown
 }
 
+/// Whether a terminal would interpret or hide a character.
+pub(crate) fn is_hidden(character: char) -> bool {
+    // C0, DEL and C1. On some terminals, C1 characters also start escape sequences.
+    character.is_control()
+        // These characters are invisible, or change the text direction so that a line is misread.
+        || matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
+        || matches!(character, '\u{2060}'..='\u{206f}' | '\u{061c}' | '\u{feff}')
+}
+
 fn push(shown: &mut String, character: char) {
     match character {
         '\t' => shown.push('\t'),
         '\r' => shown.push_str("\\r"),
         '\n' => shown.push_str("\\n"),
-        // These characters are invisible, or change the text direction so that a line is misread.
-        '\u{200b}'..='\u{200f}'
-        | '\u{2028}'..='\u{202e}'
-        | '\u{2060}'..='\u{206f}'
-        | '\u{061c}'
-        | '\u{feff}' => {
-            let _ = write!(shown, "\\u{{{:x}}}", u32::from(character));
-        }
-        // C0, DEL and C1. On some terminals, C1 characters also start escape sequences.
         _ if character.is_control() => {
             let _ = write!(shown, "\\x{:02x}", u32::from(character));
         }
+        _ if is_hidden(character) => shown.extend(character.escape_unicode()),
         _ => shown.push(character),
     }
 }
@@ -85,6 +102,14 @@ mod tests {
         ] {
             assert_eq!(printable_bytes(given), expected);
         }
+    }
+
+    #[test]
+    fn a_message_stays_on_one_line_and_within_its_limit() {
+        let escaped = escape("é\tb\n\x1b\u{202e}");
+        assert_eq!(escaped, "é b\\n\\x1b\\u{202e}");
+        assert_eq!(escape(&escaped), escaped);
+        assert_eq!(escape_within("é\x1b\x1b", 5), "é\\x1b");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use vipward_config::Consistency;
 use vipward_discovery::{Files, exclusions};
-use vipward_manifest::toml_string;
+use vipward_sys::quoting::toml_string;
 use vipward_sys::terminal::printable;
 
 /// One warning for each recommended change. Blocks.

@@ -7,7 +7,7 @@ use vipward_core::{GroupId, NodeId};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_host::checks::{CheckOutcome, run_once};
 use vipward_import::DiscoveredSettings;
-use vipward_manifest::toml_string;
+use vipward_sys::quoting::toml_string;
 use vipward_sys::terminal::printable;
 
 use crate::cli::{block_on, print};

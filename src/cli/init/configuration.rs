@@ -1,6 +1,6 @@
 //! Renders a plan as `vipward.toml`, omitting defaults.
 
-use vipward_manifest::toml_string as quoted;
+use vipward_sys::quoting::toml_string as quoted;
 
 use super::groups::Group;
 use super::plan::{Node, Plan};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use vipward_config::Config;
-use vipward_manifest::toml_string as quoted;
 use vipward_sys::http::{HttpClient, HttpOptions, HttpTarget};
+use vipward_sys::quoting::toml_string as quoted;
 
 use super::plan::Plan;
 use super::service::Service;

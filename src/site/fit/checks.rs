@@ -6,9 +6,9 @@
 use std::net::{IpAddr, SocketAddr, TcpStream};
 
 use vipward_discovery::{Balancer, HEALTH_LISTENER, Listener, Protocol, Proxy, Purpose};
-use vipward_manifest::toml_string;
 use vipward_sys::clock;
 use vipward_sys::http::HttpTarget;
+use vipward_sys::quoting::toml_string;
 
 use super::request::{Request, TIMEOUT};
 use super::{Subject, may_speak_http};

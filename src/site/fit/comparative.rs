@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use vipward_config::VipProbe;
-use vipward_manifest::toml_string;
+use vipward_sys::quoting::toml_string;
 
 use super::request::Request;
 use super::route::{Interception, interception};

@@ -7,10 +7,9 @@ use vipward_config::Config;
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, is_private};
 use vipward_host::consistency::{Settings, unreadable_files};
-use vipward_manifest::{
-    Locator, Manifest, Patterns, Recommendation, exclusion, literal_pattern, toml_string,
-};
+use vipward_manifest::{Locator, Manifest, Patterns, Recommendation, exclusion, literal_pattern};
 use vipward_sys::file::read_regular;
+use vipward_sys::quoting::toml_string;
 use vipward_sys::terminal::printable;
 
 use super::Subject;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use vipward_discovery::{Listener, Protocol};
-use vipward_manifest::toml_string;
 use vipward_sys::http::{
     HttpClient, HttpError, HttpOptions, HttpTarget, INVALID_LENGTH, ProxyProtocol, Trust,
 };
+use vipward_sys::quoting::toml_string;
 
 use crate::blocking::block_on;
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vipward_discovery::{Balancer, Discovery, Listener, Protocol, Purpose};
-use vipward_manifest::{Patterns, Recommendation, exclusion, toml_string};
+use vipward_manifest::{Patterns, Recommendation, exclusion};
+use vipward_sys::quoting::toml_string;
 use vipward_sys::terminal::printable;
 
 use super::{CheckTable, Probe, Subject};

@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use vipward_sys::terminal::escape;
+
 /// Error codes for a missing permission or failed authentication. Repeating the call cannot help.
 /// <https://docs.aws.amazon.com/AWSEC2/latest/APIReference/errors-overview.html>
 const DENIED: [&str; 26] = [
@@ -75,12 +77,12 @@ const MAX_MESSAGE_CHARS: usize = 300;
 
 /// A text as one short line.
 pub(crate) fn one_line(text: impl Into<String>) -> Arc<str> {
-    let mut text: String = text.into();
+    let mut text = escape(&text.into());
     if let Some((end, _)) = text.char_indices().nth(MAX_MESSAGE_CHARS) {
         text.truncate(end);
         text.push('…');
     }
-    Arc::from(text.replace(['\n', '\r'], " "))
+    text.into()
 }
 
 #[cfg(test)]
@@ -90,6 +92,6 @@ mod tests {
     #[test]
     fn a_text_becomes_one_short_line() {
         let line = one_line(format!("a\nb{}", "é".repeat(1000)));
-        assert!(line.starts_with("a b") && line.chars().count() <= MAX_MESSAGE_CHARS + 1);
+        assert!(line.starts_with("a\\nb") && line.chars().count() <= MAX_MESSAGE_CHARS + 1);
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use vipward_core::CallOutcome;
 use vipward_sys::redaction::{Private, Redacted};
+use vipward_sys::terminal::escape;
 
 /// A run that has not succeeded.
 #[derive(Clone, Debug)]
@@ -61,16 +62,11 @@ pub(super) fn lines(text: &str) -> (Vec<String>, Option<Arc<str>>) {
     let mut lines = Vec::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         match line.strip_prefix("request ").map(str::trim) {
-            Some(id) => request_id = Some(plain(id).into()),
-            None => lines.push(plain(line)),
+            Some(id) => request_id = Some(escape(id).into()),
+            None => lines.push(escape(line)),
         }
     }
     (lines, request_id)
-}
-
-/// Replaces control characters, which a terminal would interpret.
-fn plain(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 fn short(text: &str) -> String {
@@ -79,7 +75,7 @@ fn short(text: &str) -> String {
 
 /// The last non-empty line, which usually states the reason for a failure.
 pub(super) fn last_line(text: &str) -> Option<String> {
-    text.lines().map(str::trim).rfind(|line| !line.is_empty()).map(|line| short(&plain(line)))
+    text.lines().map(str::trim).rfind(|line| !line.is_empty()).map(|line| short(&escape(line)))
 }
 
 /// The waiting time in a line `retry-after SECONDS`, if there is a valid one.

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use vipward_sys::netlink::is_errno;
 use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 use vipward_sys::redaction::{Private, Redacted, program_name};
+use vipward_sys::terminal::escape;
 
 use super::CheckError;
 
@@ -102,9 +103,9 @@ impl CommandCheck {
             ProcessOutcome::Exited(status) if status.success() => Ok(()),
             ProcessOutcome::Exited(status) => {
                 let stderr = stderr.text();
-                // The last line usually has the reason. Control characters are replaced, because a terminal would interpret them.
+                // The last line usually has the reason.
                 let last = stderr.reveal().lines().rfind(|line| !line.trim().is_empty());
-                let last = last.map(|line| line.trim().replace(char::is_control, " "));
+                let last = last.map(|line| escape(line.trim()));
                 let parts = last.into_iter().map(|last| format!(": {last}"));
                 let remark = self.remark.iter().map(|remark| format!("; {remark}"));
                 Err(CheckError::Exit {

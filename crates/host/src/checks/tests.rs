@@ -124,7 +124,7 @@ async fn a_commands_exit_status_counts() {
     ]);
     let says = verdict(says, TEST_TIMEOUT).await.unwrap_err().describe();
     assert_eq!(says.public(), "the program ended with exit status: 3");
-    assert_eq!(says.full(), "the program ended with exit status: 3: port 443:  [1mrefused");
+    assert_eq!(says.full(), "the program ended with exit status: 3: port 443: \\x1b[1mrefused");
 
     // No shell interprets metacharacters, and stdout of any length is discarded.
     assert!(verdict(argv(&["test", "$HOME", "=", "$HOME"]), TEST_TIMEOUT).await.is_ok());

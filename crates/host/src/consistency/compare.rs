@@ -203,7 +203,7 @@ async fn link_exclusions(differences: Vec<Difference>) -> Option<String> {
     let patterns = tokio::task::spawn_blocking(move || {
         let patterns = differences.iter().map(|difference| difference.link_exclusion());
         patterns
-            .map(|pattern| pattern.as_deref().map(vipward_manifest::toml_string))
+            .map(|pattern| pattern.as_deref().map(vipward_sys::quoting::toml_string))
             .collect::<Option<Vec<_>>>()
     });
     Some(patterns.await.ok()??.join(", "))

@@ -4,9 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use vipward_sys::quoting::toml_string;
+
 use super::settings::{Keys, Report, Settings, inline};
 use crate::tree::Entry;
-use crate::write::{quote, span};
+use crate::write::span;
 
 // The limits of `[[lvs.services]]`.
 const MAX_CHECKS: usize = 8;
@@ -63,16 +65,16 @@ pub(super) fn checks<'a>(
         };
 
         let interval = report.seconds(settings.get("delay_loop"), INTERVALS).unwrap_or(DELAY_LOOP);
-        common.push(("interval", quote(&span(interval))));
+        common.push(("interval", toml_string(&span(interval))));
         let retries = report.number(settings.get("retry"), 0..=MAX_RETRIES).unwrap_or(retries);
         if retries > 0 {
             let given = report.seconds(settings.get("delay_before_retry"), INTERVALS);
             let pause = given.unwrap_or(Duration::from_secs(pause));
             if pause != interval {
-                common.push(("retry_interval", quote(&span(pause))));
+                common.push(("retry_interval", toml_string(&span(pause))));
             }
         }
-        common.push(("timeout", quote(&span(timeout))));
+        common.push(("timeout", toml_string(&span(timeout))));
         common.push(("rise", "1".to_owned()));
         common.push(("fall", (retries + 1).to_string()));
 
@@ -99,7 +101,7 @@ fn destination(
     let ip =
         report.value(settings.get("connect_ip"), "an IP address", |it| it.parse::<IpAddr>().ok());
     keys.extend(
-        ip.filter(|ip| *ip != target.checked.ip()).map(|ip| ("ip", quote(&ip.to_string()))),
+        ip.filter(|ip| *ip != target.checked.ip()).map(|ip| ("ip", toml_string(&ip.to_string()))),
     );
 
     let port = report.number(settings.get("connect_port"), 1..=65_535);
@@ -120,7 +122,8 @@ fn urls<'a>(checker: &'a Entry, settings: &Settings<'a>, report: &mut Report) ->
             report.block(url, "add a path");
         }
         let path = report.value(settings.get("path"), "a URL path that starts with /", |it| {
-            (it.starts_with('/') && it.chars().all(|c| c.is_ascii_graphic())).then(|| quote(it))
+            (it.starts_with('/') && it.chars().all(|c| c.is_ascii_graphic()))
+                .then(|| toml_string(it))
         });
 
         let mut keys = vec![(if is_tls { "https" } else { "http" }, path.unwrap_or_default())];
@@ -131,7 +134,7 @@ fn urls<'a>(checker: &'a Entry, settings: &Settings<'a>, report: &mut Report) ->
 
         let host = report.value(settings.get("virtualhost"), "a host name", |it| {
             let is_valid = |c: char| c.is_ascii_alphanumeric() || ".-_:".contains(c);
-            (!it.is_empty() && it.chars().all(is_valid)).then(|| quote(it))
+            (!it.is_empty() && it.chars().all(is_valid)).then(|| toml_string(it))
         });
         keys.extend(host.map(|host| ("host", host)));
         keys.push(("status", statuses(&url.body, report)));
@@ -139,7 +142,7 @@ fn urls<'a>(checker: &'a Entry, settings: &Settings<'a>, report: &mut Report) ->
         let expected = "plain text (letters, digits, spaces and _-:,=/<>), or use a MISC_CHECK";
         let body = report.value(settings.get("regex"), expected, |it| {
             let is_plain = |c: char| c.is_ascii_alphanumeric() || " _-:,=/<>".contains(c);
-            (!it.is_empty() && it.chars().all(is_plain)).then(|| quote(it))
+            (!it.is_empty() && it.chars().all(is_plain)).then(|| toml_string(it))
         });
         keys.extend(body.map(|body| ("body", body)));
         keys

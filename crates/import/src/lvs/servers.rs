@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use vipward_sys::quoting::toml_string;
+
 use super::checks::{Target, checks};
 use super::listeners::{Listener, address, is_group};
 use super::settings::{Keys, Report, Settings};
 use crate::tree::Entry;
-use crate::write::quote;
 
 /// A real server or the sorry server.
 #[derive(Clone, Debug)]
@@ -29,15 +30,15 @@ impl Server<'_> {
             0 => self.address.ip().to_string(),
             _ => self.address.to_string(),
         };
-        let mut keys = vec![("address", quote(&address))];
+        let mut keys = vec![("address", toml_string(&address))];
         if self.weight != 1 {
             keys.push(("weight", self.weight.to_string()));
         }
         if self.forward != forward {
-            keys.push(("forward", quote(self.forward)));
+            keys.push(("forward", toml_string(self.forward)));
         }
         if self.on_down != on_down {
-            keys.push(("on_down", quote(self.on_down)));
+            keys.push(("on_down", toml_string(self.on_down)));
         }
         keys
     }

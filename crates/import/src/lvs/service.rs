@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use vipward_sys::quoting::toml_string;
+
 use super::listeners::Listener;
 use super::servers::{Server, hooks, servers};
 use super::settings::{Keys, Report, Settings, inline};
@@ -9,7 +11,7 @@ use super::syntax::canonical;
 use crate::note::Note;
 use crate::plan::Annotated;
 use crate::tree::Entry;
-use crate::write::{array, quote};
+use crate::write::array;
 
 const SCHEDULERS: &[&str] = &[
     "dh", "fo", "lblc", "lblcr", "lc", "mh", "nq", "ovf", "rr", "sed", "sh", "twos", "wlc", "wrr",
@@ -70,7 +72,7 @@ pub(super) fn identity(
     let protocol = report.value(given, "TCP, UDP or SCTP", |word| {
         ["tcp", "udp", "sctp"].into_iter().find(|it| it.eq_ignore_ascii_case(word))
     });
-    vec![("address", quote(&address)), ("protocol", quote(protocol.unwrap_or("udp")))]
+    vec![("address", toml_string(&address)), ("protocol", toml_string(protocol.unwrap_or("udp")))]
 }
 
 /// Converts `entry` for one listener, whose [`identity`] is `keys`.
@@ -97,8 +99,8 @@ pub(super) fn service(
     }
     keys.extend(scheduling(entry, &settings, report));
     keys.extend(persistence(listener, ipv6, &settings, report));
-    keys.push(("forward", quote(first.forward)));
-    keys.push(("on_down", quote(first.on_down)));
+    keys.push(("forward", toml_string(first.forward)));
+    keys.push(("on_down", toml_string(first.on_down)));
 
     let hooks = hooks(
         [("on_service_up", "quorum_up"), ("on_service_down", "quorum_down")],
@@ -199,7 +201,7 @@ fn scheduling(entry: &Entry, settings: &Settings<'_>, report: &mut Report) -> Ke
         }
     }
 
-    let mut keys = vec![("scheduler", quote(scheduler))];
+    let mut keys = vec![("scheduler", toml_string(scheduler))];
     if is_hashing || !flags.is_empty() {
         keys.push(("flags", array(&flags)));
     }

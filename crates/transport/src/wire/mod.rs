@@ -38,6 +38,7 @@ use vipward_core::{
     Answer, BootId, Cause, Digest, DigestError, GroupId, NameRank, NodeId, Priority, PriorityError,
     Request, Standing,
 };
+use vipward_sys::terminal::escape_within;
 
 /// Why a message could not be decoded or encoded.
 #[derive(Debug, thiserror::Error)]
@@ -301,9 +302,9 @@ pub(super) fn sanitize_name(at: &str) -> String {
 /// Length limit of free text accepted from a peer.
 const MAX_TEXT_CHARS: usize = 300;
 
-/// Makes a peer's free text safe to display: removes control characters and truncates it.
+/// Makes a peer's free text safe to display: escapes and truncates it.
 fn sanitize_text(text: &str) -> Arc<str> {
-    text.chars().filter(|char| !char.is_control()).take(MAX_TEXT_CHARS).collect::<String>().into()
+    escape_within(text, MAX_TEXT_CHARS).into()
 }
 
 /// Encodes the body of a response.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
+use vipward_sys::terminal::escape_within;
 
 /// The output limit. ENA prints about 2 KiB for each queue.
 const MAX_OUTPUT_BYTES: usize = 512 << 10;
@@ -78,9 +79,7 @@ impl Ethtool {
                 }
                 ProcessOutcome::Exited(status) => match errors.text().reveal().lines().next() {
                     Some(line) => {
-                        let printable = line.chars().filter(|it| !it.is_control());
-                        let message: String = printable.take(MAX_MESSAGE_CHARS).collect();
-                        format!("{message} ({status})")
+                        format!("{} ({status})", escape_within(line, MAX_MESSAGE_CHARS))
                     }
                     None => status.to_string(),
                 },
