@@ -9,7 +9,7 @@
 //! * `raw`, `scalars`: the file as written, with each key's description and bounds.
 //! * `schema`: the JSON Schema, generated from `raw`.
 //! * `read`: checks a file against the schema.
-//! * `syntax`, `shell`: hints for invalid TOML, and for shell syntax in commands.
+//! * `shell`: hints for shell syntax in commands.
 //! * `validate`: constraints between keys, and unsupported features.
 //! * `core`: conversion to the core's configuration.
 //! * `stable_ids`: the IDs of groups and addresses across reloads.
@@ -37,7 +37,6 @@ mod scalars;
 mod schema;
 mod shell;
 mod stable_ids;
-mod syntax;
 mod typed;
 mod validate;
 mod vips;
@@ -101,13 +100,18 @@ pub fn parse(text: &str, file_name: &str) -> Result<Config, ConfigErrors> {
 /// [`ConfigErrors`] if the file cannot be read or is invalid.
 pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
     let name = path.display().to_string();
-    match text(path) {
-        Ok(text) => parse(&text, &name),
-        Err(fault) => Err(ConfigErrors(vec![ConfigProblem::of_file(&name, fault)])),
-    }
+    let bytes = read_file(path)
+        .map_err(|fault| ConfigErrors(vec![ConfigProblem::of_file(&name, fault)]))?;
+    let text = str::from_utf8(&bytes).map_err(|error| {
+        let line =
+            1 + bytes.iter().take(error.valid_up_to()).filter(|byte| **byte == b'\n').count();
+        let message = format!("{error}; save the file as UTF-8");
+        ConfigErrors(vec![ConfigProblem::of_line(&name, line, message)])
+    })?;
+    parse(text, &name)
 }
 
-fn text(path: &Path) -> Result<String, String> {
+fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
         return Err("is not a regular file; specify the path of the configuration file".to_owned());
@@ -118,7 +122,7 @@ fn text(path: &Path) -> Result<String, String> {
     if u64::try_from(length).unwrap_or(u64::MAX) > MAX_FILE_BYTES {
         return Err(format!("is larger than {MAX_FILE_BYTES} bytes; is it the right file?"));
     }
-    String::from_utf8(bytes).map_err(|error| syntax::encoding_fault(error.as_bytes()))
+    Ok(bytes)
 }
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "the kinds of I/O errors are an open list")]

@@ -20,6 +20,11 @@ impl ConfigProblem {
         Self { file: file.to_owned(), line: None, path: String::new(), message: message.into() }
     }
 
+    /// A problem with a line whose key is unknown.
+    pub(super) fn of_line(file: &str, line: usize, message: String) -> Self {
+        Self { line: Some(line), ..Self::of_file(file, message) }
+    }
+
     /// The line number, counted from 1; `None` if the problem concerns the whole file.
     #[must_use]
     pub fn line(&self) -> Option<usize> {

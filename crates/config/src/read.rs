@@ -16,7 +16,6 @@ use super::problem::{Diagnostics, closest, did_you_mean, either, join, shown};
 use super::raw::RawConfig;
 use super::scalars::{HumanDuration, Kind, Size, url_warning};
 use super::schema::schema;
-use super::syntax::first_fault;
 
 /// The schema, and the table that each key belongs to. Cached, because building it takes longer than reading a file.
 static SCHEMA_INDEX: LazyLock<(Value, Vec<(String, String)>)> = LazyLock::new(|| {
@@ -30,8 +29,12 @@ pub(super) fn read(text: &str, diagnostics: &mut Diagnostics) -> Option<RawConfi
     let (document, faults) = DeTable::parse_recoverable(text);
     let lines = Lines::of(text);
     diagnostics.locations.insert("", 1);
-    if let Some((at, fault)) = first_fault(text, &faults) {
-        diagnostics.error_at(lines.line(at), fault);
+
+    // Later errors are consequences of the first. An error's `Display` would quote the line, which may contain a secret.
+    let start = |fault: &toml::de::Error| fault.span().map_or(0, |span| span.start);
+    if let Some(fault) = faults.iter().min_by_key(|fault| start(fault)) {
+        diagnostics
+            .error_at(lines.line(start(fault)), format!("invalid TOML: {}", fault.message()));
         return None;
     }
 

@@ -32,12 +32,9 @@ pub enum ConfReadError {
     /// The file is larger than 1 MiB.
     #[error("is larger than 1 MiB; check that it is the right file")]
     TooLarge,
-    /// The file starts with a UTF-16 byte order mark.
-    #[error("is encoded as UTF-16; save it as UTF-8")]
-    Utf16,
-    /// The file contains a NUL byte.
-    #[error("is not a text file; check that it is the right file")]
-    Binary,
+    /// The path is a pipe, a socket or a device.
+    #[error("is not a regular file")]
+    NotRegular,
 }
 
 /// The reason why an `include` line cannot be resolved. The message is meant to follow the line.
@@ -80,18 +77,11 @@ fn searched(root: Option<&Path>) -> String {
 ///
 /// # Errors
 ///
-/// The file is unreadable, larger than 1 MiB, or not text.
+/// The file is unreadable, or larger than 1 MiB.
 pub fn read_conf(path: &Path) -> Result<ConfFile, ConfReadError> {
     let name = path.display().to_string();
-    let bytes = bytes(path)?;
-    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return Err(ConfReadError::Utf16);
-    }
-    if bytes.contains(&0) {
-        return Err(ConfReadError::Binary);
-    }
     // Comments may be in any encoding.
-    Ok(ConfFile { name, text: String::from_utf8_lossy(&bytes).into_owned() })
+    Ok(ConfFile { name, text: String::from_utf8_lossy(&bytes(path)?).into_owned() })
 }
 
 pub(crate) fn read_included(path: PathBuf) -> Result<ConfFile, IncludeError> {

@@ -81,7 +81,10 @@ impl FileResolver for HostResolver {
                 }
                 // Opening a pipe would block.
                 if !metadata.is_file() {
-                    return Err(IncludeError::Unreadable { path, error: ConfReadError::Binary });
+                    return Err(IncludeError::Unreadable {
+                        path,
+                        error: ConfReadError::NotRegular,
+                    });
                 }
 
                 let file = read_included(path)?;

@@ -145,6 +145,13 @@ impl<'a> Lexer<'a> {
 
         for (index, line) in text.text.split('\n').enumerate() {
             let at = ConfLocation { file: Arc::clone(&file), line: index + 1 };
+            if line.contains('\0') {
+                return Err(ImportError::at(
+                    &at,
+                    "unexpected NUL character; save the file as UTF-8",
+                ));
+            }
+
             let line = line.trim_end_matches('\r');
             // Windows editors start a file with a byte order mark.
             let line =

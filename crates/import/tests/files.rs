@@ -142,13 +142,28 @@ fn unreadable_files_are_rejected_with_their_cause() {
         fs::write(folder.0.join("x"), bytes).unwrap();
         read_conf(&folder.0.join("x")).unwrap_err()
     };
-    assert!(matches!(why(b"\xff\xfev\0r\0"), ConfReadError::Utf16));
-    assert!(matches!(why(b"\x7fELF\0"), ConfReadError::Binary));
     assert!(matches!(why(&vec![b'#'; 2 << 20]), ConfReadError::TooLarge));
     assert!(matches!(read_conf(&folder.0), Err(ConfReadError::Directory)));
     assert!(matches!(read_conf(&folder.0.join("none")), Err(ConfReadError::Io(_))));
     fs::write(folder.0.join("x"), b"# caf\xe9\n").unwrap();
     assert!(read_conf(&folder.0.join("x")).is_ok());
+}
+
+#[test]
+fn a_file_that_is_not_text_is_rejected_with_its_line() {
+    let folder = Folder::new("not-text");
+    let including = folder.write("keepalived.conf", &format!("{INSTANCE}\ninclude x.conf\n"));
+    let file = folder.0.join("x.conf");
+
+    for (bytes, line) in [(&b"\xff\xfev\0r\0"[..], 1), (b"\x7fELF\0", 1), (b"# cut\n\0\0\0", 2)] {
+        fs::write(&file, bytes).unwrap();
+        for main in [&file, &including] {
+            let error = made(main, None).unwrap_err().to_string();
+            let expected =
+                format!("x.conf:{line}: unexpected NUL character; save the file as UTF-8");
+            assert!(error.ends_with(&expected), "{error}");
+        }
+    }
 }
 
 #[test]

@@ -70,20 +70,44 @@ fn keys_and_types() {
 fn text_that_is_not_toml() {
     check(&[
         ("misses = 3", "misses =", "5: invalid TOML: ", ""),
-        ("\"web-prod\"", "\"web-prod", "1: invalid TOML: ", "closing quote"),
-        ("\"web-prod\"", "web-prod\"", "1: invalid TOML: ", "opening quote"),
-        ("\"web-prod\"", "web-prod", "1: invalid TOML: ", "write cluster = \"web-prod\""),
-        ("\"web-prod\"", "“web-prod”", "1: invalid TOML: ", "replace it with \""),
-        ("cluster =", "cluster\u{a0}=", "1: invalid TOML: ", "with a space"),
-        ("cluster =", "cluster:", "1: invalid TOML: ", "write cluster = \"web-prod\""),
-        ("misses = 3", "misses = 3;", "5: invalid TOML: ", "trailing `;`"),
-        ("misses = 3", "misses = 03", "5: invalid TOML: ", "remove the leading zero"),
-        ("fatal = true", "fatal = True", "32: invalid TOML: ", "lowercase"),
+        ("\"web-prod\"", "\"web-prod", "1: invalid TOML: ", ""),
+        ("\"web-prod\"", "web-prod\"", "1: invalid TOML: ", ""),
+        ("\"web-prod\"", "web-prod", "1: invalid TOML: ", ""),
+        ("\"web-prod\"", "“web-prod”", "1: invalid TOML: ", ""),
+        ("cluster =", "cluster\u{a0}=", "1: invalid TOML: ", ""),
+        ("cluster =", "cluster:", "1: invalid TOML: ", ""),
+        ("misses = 3", "misses = 3;", "5: invalid TOML: ", ""),
+        ("misses = 3", "misses = 03", "5: invalid TOML: ", ""),
+        ("fatal = true", "fatal = True", "32: invalid TOML: ", ""),
         // The follow-on errors of an unbalanced quote are not reported.
         ("\"lb-b\"\nlinks = [\"", "\"lb-b\"\nlinks = [", "15: invalid TOML: ", ""),
         ("misses = 3", "misses = 3\nmisses = 4", "6: invalid TOML: duplicate key", ""),
         ("[limits]", "[limits", "26: invalid TOML: ", ""),
     ]);
+}
+
+#[test]
+fn a_syntax_error_never_quotes_its_line() {
+    for line in
+        ["token = hunter2", "token: hunter2", "token = \"hunter2", "hunter2 = 1\nhunter2 = 2"]
+    {
+        let errors = bad(line).join("\n");
+        assert!(errors.contains("invalid TOML: ") && !errors.contains("hunter2"), "{errors}");
+    }
+}
+
+#[test]
+fn a_byte_order_mark_and_crlf_change_nothing() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("vipward.toml");
+    let loaded = |text: &str| {
+        std::fs::write(&file, text).expect("a file");
+        format!("{:?}", load(&file))
+    };
+
+    for text in [VALID_CONFIG.to_owned(), config_with("misses = 3", "misses = 03")] {
+        assert_eq!(loaded(&format!("\u{feff}{}", text.replace('\n', "\r\n"))), loaded(&text));
+    }
 }
 
 #[test]
@@ -674,7 +698,9 @@ fn files_that_cannot_be_read() {
     assert!(told(directory.path()).contains("is not a regular file"));
     let file = directory.path().join("vipward.toml");
     std::fs::write(&file, b"node = \"a\"\n# caf\xe9").expect("a file");
-    assert!(told(&file).contains("a character in line 2 that is not UTF-8"));
+    assert!(told(&file).contains("vipward.toml:2: incomplete utf-8"), "{}", told(&file));
+    std::fs::write(&file, b"\xff\xfen\0").expect("a file");
+    assert!(told(&file).contains("vipward.toml:1: invalid utf-8"), "{}", told(&file));
     std::fs::write(&file, vec![b'\n'; 2 << 20]).expect("a file");
     assert!(told(&file).contains("is larger than 1048576 bytes"));
     std::fs::write(&file, "").expect("a file");
