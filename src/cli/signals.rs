@@ -10,8 +10,9 @@ use vipward_config as config;
 use vipward_core::Permille;
 use vipward_host::prevention::{
     RECORDING_DIRECTORY, RecordedSample, Recording, ReplayEvent, ReplayOutcome, RuleOverride,
-    Signal, SignalRules, format_duration, format_percent, read_recording, replay,
+    Signal, SignalRules, format_percent, read_recording, replay,
 };
+use vipward_sys::duration::format_duration;
 
 use super::operator::report_client_error;
 use super::style::{BAD, FAINT, GOOD, STRONG};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use vipward_admin::api::{Client, HeartbeatStatsDocument, TimingDocument, TuningDocument};
-use vipward_host::prevention::format_duration;
+use vipward_sys::duration::format_duration;
 use vipward_transport::tuning::MIN_OBSERVATION_PERIOD;
 
 use super::operator::report_client_error;

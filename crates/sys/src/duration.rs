@@ -1,4 +1,4 @@
-//! Parsing of human-readable durations.
+//! Parsing and formatting of human-readable durations.
 
 use std::time::Duration;
 
@@ -21,9 +21,27 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     humantime::parse_duration(text)
 }
 
+/// Formats a duration for a message, rounded down to at most two units.
+#[must_use]
+pub fn format_duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        60..3_600 => format!("{} min", seconds / 60),
+        3_600..86_400 => format!("{} h {} min", seconds / 3_600, seconds % 3_600 / 60),
+        _ => format!("{} d {} h", seconds / 86_400, seconds % 86_400 / 3_600),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_duration_is_formatted_in_at_most_two_units() {
+        let formatted = [59, 119, 3_660, 90_000].map(Duration::from_secs).map(format_duration);
+        assert_eq!(formatted, ["59 s", "1 min", "1 h 1 min", "1 d 1 h"]);
+    }
 
     #[test]
     fn an_overlong_duration_is_an_error_and_not_a_panic() {

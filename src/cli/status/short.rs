@@ -10,6 +10,7 @@ use vipward_admin::api::{
     PeerDocument, StatusDocument, VerdictDocument,
 };
 use vipward_core::{Cause, CheckState, Level, OwnershipName, RoleName};
+use vipward_sys::duration::format_duration;
 
 use crate::cli::operator::report_client_error;
 use crate::cli::style::{BAD, FAINT, GOOD, STRONG};
@@ -343,13 +344,7 @@ pub(super) fn move_label(failover: &FailoverDocument) -> &'static str {
 
 /// The time since `at`, in at most two units.
 pub(in crate::cli) fn ago(at: jiff::Timestamp) -> String {
-    let seconds = jiff::Timestamp::now().duration_since(at).as_secs().max(0);
-    match seconds {
-        0..60 => format!("{seconds} s"),
-        60..3_600 => format!("{} min", seconds / 60),
-        3_600..86_400 => format!("{} h {} min", seconds / 3_600, seconds % 3_600 / 60),
-        _ => format!("{} d {} h", seconds / 86_400, seconds % 86_400 / 3_600),
-    }
+    format_duration(jiff::Timestamp::now().duration_since(at).try_into().unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use vipward_config::prevention::{LoadSignal, Signal};
 use vipward_core::DegradationSignal;
+use vipward_sys::duration::format_duration;
 
 use super::evaluator::Reading;
 
@@ -91,14 +92,4 @@ fn remedy(load: LoadSignal) -> &'static str {
 #[must_use]
 pub fn format_percent(share: f64) -> String {
     format!("{:.0} %", share * 100.0)
-}
-
-/// Formats a duration in whole seconds, minutes or hours, depending on its length.
-#[must_use]
-pub fn format_duration(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..90 => format!("{seconds} s"),
-        seconds @ 90..5_400 => format!("{} min", (seconds + 30) / 60),
-        seconds => format!("{} h", (seconds + 1_800) / 3_600),
-    }
 }

@@ -32,7 +32,7 @@ pub use collectors::{
     BalancerError, HeartbeatCounters, ena_warning, host_sampler, is_available, try_status_page,
 };
 pub use evaluator::{Reading, SignalEvaluator};
-pub use format::{format_duration, format_percent};
+pub use format::format_percent;
 pub use recording::{RecordedSample, Recording, RecordingError, read as read_recording};
 pub use replay::{ReplayEvent, ReplayOutcome, replay};
 use tokio::sync::{mpsc, watch as channel};
