@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -176,8 +177,7 @@ impl Client {
     ///
     /// [`ClientError`]; `Refused` has the reason.
     pub async fn diff(&self, node: &str) -> Result<DiffDocument, ClientError> {
-        let name: String = form_urlencoded::byte_serialize(node.as_bytes()).collect();
-        let path = format!("/v1/diff/{}", name.replace('+', "%20"));
+        let path = format!("/v1/diff/{}", utf8_percent_encode(node, NON_ALPHANUMERIC));
         let bytes =
             self.request(Method::GET, &path, Vec::new(), DIFF_TIMEOUT + RESPONSE_TIMEOUT).await?;
         serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
