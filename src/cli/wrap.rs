@@ -2,6 +2,9 @@
 
 use std::os::fd::AsFd;
 
+use textwrap::core::{Word, display_width};
+use textwrap::{Options, WordSeparator, WordSplitter};
+
 use super::style::FAINT;
 
 /// Text without its colours.
@@ -17,11 +20,8 @@ pub(super) fn terminal_size(stream: impl AsFd) -> Option<(usize, usize)> {
 
 /// Returns the lines of `text` that fit into a window.
 pub(super) fn fit(text: &str, width: usize, height: usize) -> Vec<String> {
-    let mut lines: Vec<String> = text
-        .lines()
-        .flat_map(|line| wrap(line, width))
-        .flat_map(|line| split(&line, width))
-        .collect();
+    let mut lines: Vec<String> =
+        text.lines().flat_map(|line| wrap(line, Options::new(width))).collect();
     if lines.len() > height && height > 0 {
         let more = lines.len() + 1 - height;
         lines.truncate(height - 1);
@@ -35,87 +35,46 @@ pub(super) fn fit(text: &str, width: usize, height: usize) -> Vec<String> {
 /// Wraps the sentences in `text`. A command stays on one line, even if that is too long, so that it can be copied.
 pub(super) fn prose(text: &str, width: usize) -> String {
     let is_verbatim = |line: &str| line.starts_with("    ") || line.starts_with("  sudo ");
-    let lines = text
-        .lines()
-        .flat_map(|line| if is_verbatim(line) { vec![line.to_owned()] } else { wrap(line, width) });
+    let options = Options::new(width).break_words(false);
+    let lines = text.lines().flat_map(|line| {
+        if is_verbatim(line) { vec![line.to_owned()] } else { wrap(line, options.clone()) }
+    });
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// The number of a terminal's rows that a line occupies.
 pub(super) fn rows(line: &str, width: usize) -> usize {
-    visible(line).div_ceil(width).max(1)
+    display_width(line).div_ceil(width).max(1)
 }
 
 /// Breaks a line between words. Continuation lines are indented further than the first.
-fn wrap(line: &str, width: usize) -> Vec<String> {
-    if visible(line) <= width {
+fn wrap(line: &str, options: Options<'_>) -> Vec<String> {
+    let width = options.width;
+    if display_width(line) <= width {
         return vec![line.to_owned()];
     }
 
-    let (mut lines, mut current) = (Vec::new(), String::new());
-    for (index, word) in words(line).enumerate() {
-        let space = usize::from(index > 0);
-        if visible(&current) + space + visible(word) > width && !current.trim().is_empty() {
-            lines.push(std::mem::replace(&mut current, hanging_indent(line, width)));
-        } else if space > 0 {
-            current.push(' ');
-        }
-        current.push_str(word);
-    }
-
-    lines.push(current);
-    lines
+    let text = line.trim_start_matches(' ');
+    let indent = |extra: usize| " ".repeat((line.len() - text.len() + extra).min(width / 2));
+    let (first, hanging) = (indent(0), indent(2));
+    let options = options
+        .initial_indent(&first)
+        .subsequent_indent(&hanging)
+        .word_separator(WordSeparator::Custom(words))
+        .word_splitter(WordSplitter::NoHyphenation);
+    textwrap::wrap(text, options).into_iter().map(Into::into).collect()
 }
 
-/// Splits a line at each space that is not between backticks.
-fn words(line: &str) -> impl Iterator<Item = &str> {
+/// Splits a line after each space that is not between backticks.
+fn words(line: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
     let has_pairs = line.matches('`').count().is_multiple_of(2);
     let mut is_quoted = false;
 
-    line.split(move |letter| {
+    let words = line.split_inclusive(move |letter| {
         is_quoted ^= has_pairs && letter == '`';
         letter == ' ' && !is_quoted
-    })
-}
-
-/// Breaks a line that is still too long anywhere.
-fn split(line: &str, width: usize) -> Vec<String> {
-    let (mut lines, mut current, mut length) = (Vec::new(), String::new(), 0);
-    for piece in pieces(line) {
-        if length + visible(piece) > width {
-            lines.push(std::mem::replace(&mut current, hanging_indent(line, width)));
-            length = current.len();
-        }
-        current.push_str(piece);
-        length += visible(piece);
-    }
-
-    lines.push(current);
-    lines
-}
-
-fn hanging_indent(line: &str, width: usize) -> String {
-    let indent = line.chars().take_while(|letter| *letter == ' ').count();
-    " ".repeat((indent + 2).min(width / 2))
-}
-
-fn visible(text: &str) -> usize {
-    plain(text).chars().count()
-}
-
-/// Splits text into characters, but keeps each colour escape sequence whole.
-fn pieces(word: &str) -> impl Iterator<Item = &str> {
-    let mut rest = word;
-    std::iter::from_fn(move || {
-        let first = rest.chars().next()?;
-        let end = match first {
-            '\x1b' => rest.find('m').map_or(rest.len(), |end| end + 1),
-            _ => first.len_utf8(),
-        };
-        let (piece, after) = rest.split_at(end);
-        rest = after;
-        Some(piece)
-    })
+    });
+    Box::new(words.map(Word::from))
 }
 
 #[cfg(test)]
@@ -131,9 +90,15 @@ mod tests {
         assert_eq!(fit("abcdefgh", 4, 24), ["abcd", "  ef", "  gh"]);
         assert_eq!(fit("\x1b[1mabcdef\x1b[0m", 4, 24), ["\x1b[1mabcd", "  ef\x1b[0m"]);
         for width in 3..12 {
-            let wide = |line: &String| visible(line) > width;
+            let wide = |line: &String| display_width(line) > width;
             assert!(!fit(text, width, 99).iter().any(wide), "{width}: {:?}", fit(text, width, 99));
         }
+    }
+
+    #[test]
+    fn a_wide_character_takes_two_columns() {
+        assert_eq!(fit("演练 演练 ab", 8, 24), ["演练", "  演练", "  ab"]);
+        assert_eq!(rows("演练演练", 6), 2);
     }
 
     #[test]

@@ -77,19 +77,9 @@ obstacle() { among "$*" "${obstacles[@]}" || obstacles+=("$*"); }
 
 # paragraph FIRST_PREFIX TEXT...: prints the text in lines of up to 80 columns.
 paragraph() {
-    local line=$1 indent=${1//?/ } word words
-    read -ra words <<<"${*:2}"
-    line+=${words[0]}
-
-    for word in "${words[@]:1}"; do
-        if ((${#line} + 1 + ${#word} > 80)); then
-            printf '%s\n' "$line"
-            line=$indent$word
-        else
-            line+=" $word"
-        fi
-    done
-    printf '%s\n' "$line"
+    local lines indent=${1//?/ }
+    lines=$(fmt -w $((80 - ${#1})) <<<"${*:2}") || fail 'this script requires the program fmt'
+    printf '%s%s\n' "$1" "${lines//$'\n'/$'\n'$indent}"
 }
 
 # print_list HEADING ITEM...
