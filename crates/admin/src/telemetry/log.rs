@@ -1,4 +1,7 @@
 //! A bounded queue and a writer thread for log lines, because a log sink can block for minutes.
+//!
+//! `tracing-appender` is unsuitable: if its queue is full at exit, it prints to stdout, which is usually the same blocked
+//! sink. It also panics if its thread cannot start, and its flush timeout is fixed.
 
 use std::io::{self, Write};
 use std::sync::Arc;
