@@ -17,12 +17,22 @@ pub(crate) enum ReplyTarget {
     Leaving,
 }
 
+/// A master that is entering maintenance mode, and switches over first.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(crate) struct PendingMaintenance {
+    pub(crate) reply: ReplyTarget,
+    /// The command fails if the node is not in maintenance by this time.
+    pub(crate) until: Timestamp,
+    /// The error of the first failed switchover.
+    pub(crate) failed: Option<Refusal>,
+}
+
 /// Delivers the result of a command.
 pub(crate) fn reply(cx: &mut Cx<'_>, to: ReplyTarget, result: OperatorResult) {
     match to {
         ReplyTarget::Operator(id) => cx.out.push(Output::OperatorDone { id, result }),
         ReplyTarget::Leaving => {
-            if let Some(leaving) = &mut cx.shared.consistency.pending_maintenance {
+            if let Some(leaving) = &mut cx.shared.pending_maintenance {
                 leaving.failed = leaving.failed.take().or(result.err());
             }
         }

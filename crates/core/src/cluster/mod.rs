@@ -25,6 +25,7 @@ mod presence;
 mod probes;
 pub(crate) mod random;
 pub(crate) mod rate_limit;
+pub(crate) mod rejoin;
 pub(crate) mod runs;
 pub(crate) mod shared;
 pub(crate) mod vip_paths;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use vipward_faults::fault;
 
-use crate::cluster::consistency::Absence;
 use crate::cluster::peer::Peer;
+use crate::cluster::rejoin::Absence;
 use crate::cluster::shared::Shared;
 use crate::protocol::message::Heartbeat;
 use crate::protocol::types::{NodeId, Standing, Timestamp};
@@ -31,7 +31,7 @@ impl Shared {
     /// Whether a quorum, counting this node, has answered a message sent since this node began to rejoin.
     #[fault(JoiningAsksNobody = true)]
     pub(crate) fn has_quorum_since_rejoin(&self) -> bool {
-        let since = self.consistency.joined_at;
+        let since = self.rejoin.began_at();
         let has_answered = |voter| self.answered_to(voter).is_some_and(|at| at >= since);
         self.electorate.is_majority(has_answered, self.has_arbiter_answered_since(since))
     }
@@ -87,8 +87,8 @@ impl Shared {
     /// downtime reported by a peer counts.
     pub(crate) fn was_away_briefly(&self) -> bool {
         let grace = self.config.restart_grace;
-        match self.consistency.absence {
-            Absence::Restart => self.consistency.away.is_some_and(|away| away <= grace),
+        match self.rejoin.absence() {
+            Absence::Restart => self.rejoin.reported_downtime().is_some_and(|away| away <= grace),
             Absence::Gap(gap) => gap <= self.grace(),
         }
     }
@@ -97,7 +97,7 @@ impl Shared {
     /// joining.
     pub(crate) fn all_restarted(&self) -> bool {
         let grace = self.config.restart_grace;
-        self.consistency.absence == Absence::Restart
+        self.rejoin.absence() == Absence::Restart
             && self.now.since(self.started) < grace
             && self.other_balancers().all(|node| {
                 let started =

@@ -80,7 +80,7 @@ impl Group {
             lease: sent.lease,
             rank,
             digest: cx.shared.digest(),
-            reference: cx.shared.consistency.reference,
+            reference: cx.shared.consistency.reference(),
             exception: self.eligible_from(cx.shared).and_then(|(_, exception)| exception),
             cause,
             evidence,

@@ -204,7 +204,7 @@ impl Group {
 
         // The sides are unknown between this node's resignation and the next election.
         let has_only_changed =
-            |(peer, _): &(NodeId, CheckFailure)| match shared.consistency.first_master {
+            |(peer, _): &(NodeId, CheckFailure)| match shared.consistency.first_master() {
                 Some(_) => shared.side_changed_between(me, *peer) == Some(ChangedSide::Node),
                 None => self.comparison.is_only_changed_node,
             };

@@ -108,7 +108,7 @@ impl Group {
         let now = Timestamp::default();
         let digest = shared.digest();
         let eligible = shared.standing.is_eligible();
-        let Some(reference) = shared.consistency.reference else {
+        let Some(reference) = shared.consistency.reference() else {
             return eligible.then_some((now, None));
         };
 

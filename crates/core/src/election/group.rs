@@ -390,14 +390,16 @@ impl Group {
         let deposed = matches!(&self.role, Role::Master(it) if elected.term > it.term);
         let (cause, reason) = match &self.role {
             Role::Master(mastership) if deposed => {
-                cx.shared.consistency.deposed = true;
+                cx.shared.rejoin.record_deposition();
                 (mastership.cause, "a different node was elected in a higher term")
             }
             Role::Holding(holding) => {
                 let cause = holding.cause;
                 // A replaced master must pass the configuration consistency check again, unless it resigned
                 // voluntarily.
-                cx.shared.consistency.deposed |= holding.resigned_until.is_none();
+                if holding.resigned_until.is_none() {
+                    cx.shared.rejoin.record_deposition();
+                }
                 self.withdraw_candidacy(cx, "a different node was elected");
                 (cause, "a different node was elected")
             }

@@ -7,7 +7,6 @@ use crate::cluster::commands::Command;
 use crate::cluster::commands::Forward;
 use crate::cluster::commands::ReplyTarget;
 use crate::cluster::commands::reply;
-use crate::cluster::consistency::PendingAdmission;
 use crate::cluster::shared::Cx;
 use crate::election::group::Role;
 use crate::election::lifecycle::{find, find_mut};
@@ -18,13 +17,22 @@ use crate::protocol::config::Config;
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::message::{Answer, Request};
 use crate::protocol::output::Output;
-use crate::protocol::types::{BootId, NodeId, RequestId, SendNumber, Standing, Timestamp};
+use crate::protocol::types::{BootId, Digest, NodeId, RequestId, SendNumber, Standing, Timestamp};
 
 /// Maximum number of forwarded commands that await a result at the same time.
 pub(super) const MAX_FORWARDED_COMMANDS: usize = 16;
 /// How many commands from peers are remembered to detect duplicates. Also limits how many duplicates of one command may
 /// wait for its result.
 const MAX_REMEMBERED_COMMANDS: usize = 16;
+
+/// An operator override of the consistency check (`vipward admit`) that a quorum has not recorded yet.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(super) struct PendingAdmission {
+    reply: ReplyTarget,
+    node: NodeId,
+    digest: Digest,
+    pub(super) until: Timestamp,
+}
 
 impl Node {
     pub(super) fn on_operator(
@@ -279,9 +287,7 @@ impl Node {
         let refusal = match cx.shared.digest_of(node) {
             _ if !cx.shared.config.is_balancer(node) => Refusal::NotABalancer(node),
             _ if silent => Refusal::Silent(node),
-            _ if cx.shared.consistency.pending_admissions.len() >= MAX_FORWARDED_COMMANDS => {
-                Refusal::Busy
-            }
+            _ if self.pending_admissions.len() >= MAX_FORWARDED_COMMANDS => Refusal::Busy,
             None => Refusal::NotScanned(node),
             Some(digest) => {
                 let own = (node == cx.shared.config.me).then_some(cx.shared.standing);
@@ -296,7 +302,7 @@ impl Node {
                         cx.event(Event::node(EventKind::Admitted { node, digest }));
                         let until = now + cx.shared.lease() * 2;
                         let pending = PendingAdmission { reply: answer_to, node, digest, until };
-                        cx.shared.consistency.pending_admissions.push(pending);
+                        self.pending_admissions.push(pending);
                     }
                 }
                 return;
@@ -306,7 +312,7 @@ impl Node {
     }
 
     pub(super) fn end_admissions(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let pending = std::mem::take(&mut self.shared.consistency.pending_admissions);
+        let pending = std::mem::take(&mut self.pending_admissions);
         let mut cx = Cx { now, shared: &mut self.shared, out };
         for command in pending {
             let PendingAdmission { reply: answer_to, node, digest, until } = command;
@@ -316,7 +322,7 @@ impl Node {
             } else if until <= now {
                 reply(&mut cx, answer_to, Err(Refusal::NoMajority));
             } else {
-                cx.shared.consistency.pending_admissions.push(command);
+                self.pending_admissions.push(command);
             }
         }
     }

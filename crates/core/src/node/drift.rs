@@ -44,7 +44,7 @@ impl Shared {
             self.live_beat(node)?.standing == Standing::Joining
         };
         let digest = self.digest_of(node).filter(|_| !joining)?;
-        match self.consistency.reference {
+        match self.consistency.reference() {
             Some(_) => Some(self.is_node_in_sync(node) && self.differing_inputs(node).is_empty()),
             // Without a reference configuration, compare with this node's configuration.
             None if self.is_witness() => Some(self.shared_of(node)? == self.config.shared),
@@ -62,7 +62,7 @@ impl Shared {
     /// The hash that the cluster-wide settings in a witness's configuration should have. It is taken from a load
     /// balancer that is in sync.
     fn shared_wanted(&self, witness: NodeId) -> Option<Digest> {
-        let reference = self.consistency.reference;
+        let reference = self.consistency.reference();
         let has =
             |node: &NodeId| *node != witness && reference.is_some() && self.is_node_in_sync(*node);
         let mut balancers = self
@@ -89,7 +89,7 @@ impl Node {
             };
 
             let since = if node == config.me {
-                Some(&mut self.shared.consistency.drift_since)
+                Some(&mut self.drift_since)
             } else {
                 self.shared.peers.get_mut(index).map(|peer| &mut peer.drift_since)
             };
@@ -132,20 +132,16 @@ impl Node {
     fn note_scan(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let settling = self.shared.interval() * DRIFT_ALARM_HEARTBEATS;
         let Some(last_scan) =
-            self.shared.consistency.last_scan.as_ref().filter(|_| self.shared.config.scanned)
+            self.shared.consistency.last_scan().filter(|_| self.shared.config.scanned)
         else {
             return;
         };
 
         let is_new =
-            self.shared.consistency.reference.is_none_or(|it| it.digest != last_scan.digest);
+            self.shared.consistency.reference().is_none_or(|it| it.digest != last_scan.digest);
         let stopped = last_scan.stopped && is_new && self.term_of_reference().is_some();
-        let since = self
-            .shared
-            .consistency
-            .unapplied_since
-            .or(Some(now))
-            .filter(|_| stopped || !last_scan.is_applied());
+        let since =
+            self.unapplied_since.or(Some(now)).filter(|_| stopped || !last_scan.is_applied());
         let lasts = since.is_some_and(|at| now.since(at) >= settling);
 
         let unapplied = (lasts && !stopped)
@@ -156,7 +152,7 @@ impl Node {
         } else if lasts && stopped {
             problems = text::alarms::balancer_not_running(&self.shared);
         }
-        self.shared.consistency.unapplied_since = since;
+        self.unapplied_since = since;
 
         let mut cx = Cx { now, shared: &mut self.shared, out };
         cx.alarm_after(AlarmName::ConfigUnapplied, Duration::ZERO, unapplied);

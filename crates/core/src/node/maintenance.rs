@@ -2,9 +2,8 @@
 
 use super::Node;
 use super::commands::command_timeout;
-use crate::cluster::commands::ReplyTarget;
-use crate::cluster::commands::reply;
-use crate::cluster::consistency::{Absence, PendingMaintenance};
+use crate::cluster::commands::{PendingMaintenance, ReplyTarget, reply};
+use crate::cluster::rejoin::Absence;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::protocol::command::{Done, Refusal};
@@ -27,7 +26,7 @@ impl Node {
             Some(Refusal::NotABalancer(me))
         } else if self.shared.stopping.is_some() {
             Some(Refusal::Stopping)
-        } else if self.shared.consistency.pending_maintenance.is_some() {
+        } else if self.shared.pending_maintenance.is_some() {
             Some(Refusal::Busy)
         } else if on && !is_enabled {
             self.maintenance_refusal()
@@ -39,20 +38,20 @@ impl Node {
         if let Some(refusal) = refusal {
             reply(&mut cx, answer_to, Err(refusal));
         } else if is_enabled == on {
-            cx.shared.consistency.maintenance_replies.push((answer_to, on));
+            self.maintenance_replies.push((answer_to, on));
         } else if on {
             let until = now + command_timeout(&cx.shared.config);
-            cx.shared.consistency.pending_maintenance =
+            cx.shared.pending_maintenance =
                 Some(PendingMaintenance { reply: answer_to, until, failed: None });
             for group in &mut self.groups {
                 group.switch_over_for_maintenance(&mut cx);
             }
             self.advance_maintenance(now, out);
         } else {
-            let gap = now.since(self.shared.consistency.since);
+            let gap = now.since(self.shared.rejoin.standing_since());
             let reason = "an operator disabled maintenance mode";
             self.rejoin(now, Absence::Gap(gap), reason, out);
-            self.shared.consistency.maintenance_replies.push((answer_to, on));
+            self.maintenance_replies.push((answer_to, on));
         }
     }
 
@@ -74,10 +73,10 @@ impl Node {
 
     /// Enters maintenance mode once all groups have switched over, or fails the command if they cannot.
     pub(super) fn advance_maintenance(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let Some(leaving) = self.shared.consistency.pending_maintenance.clone() else { return };
+        let Some(leaving) = self.shared.pending_maintenance.clone() else { return };
         let mut cx = Cx { now, shared: &mut self.shared, out };
         if let Some(refusal) = leaving.failed {
-            cx.shared.consistency.pending_maintenance = None;
+            cx.shared.pending_maintenance = None;
             reply(&mut cx, leaving.reply, Err(refusal));
             return;
         }
@@ -88,29 +87,28 @@ impl Node {
         if self.groups.iter().any(serves) {
             // This node may have been elected or lost quorum in the meantime.
             if leaving.until <= now {
-                self.shared.consistency.pending_maintenance = None;
+                self.shared.pending_maintenance = None;
                 let refusal = self.maintenance_refusal().unwrap_or(Refusal::Busy);
                 reply(&mut Cx { now, shared: &mut self.shared, out }, leaving.reply, Err(refusal));
             }
             return;
         }
 
-        self.shared.consistency.pending_maintenance = None;
+        self.shared.pending_maintenance = None;
         self.shared.record_successors(self.first_master());
         self.shared.begin_absence(PlannedAbsence::Maintenance);
         let reason = "an operator enabled maintenance mode";
         self.change_standing(now, Standing::Maintenance, reason, out);
-        self.shared.consistency.maintenance_replies.push((leaving.reply, true));
+        self.maintenance_replies.push((leaving.reply, true));
     }
 
     /// Answers maintenance commands once the new mode is on disk and so survives a restart, or if the disk is failing.
     pub(super) fn answer_maintenance(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        if self.shared.consistency.maintenance_replies.is_empty() || !self.shared.is_write_settled()
-        {
+        if self.maintenance_replies.is_empty() || !self.shared.is_write_settled() {
             return;
         }
         let me = self.shared.config.me;
-        let replies = std::mem::take(&mut self.shared.consistency.maintenance_replies);
+        let replies = std::mem::take(&mut self.maintenance_replies);
         let mut cx = Cx { now, shared: &mut self.shared, out };
         for (answer_to, on) in replies {
             reply(&mut cx, answer_to, Ok(Done::Maintenance(me, on)));

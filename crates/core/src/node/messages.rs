@@ -232,8 +232,8 @@ impl Node {
             sent_at: beat.sent_at,
             muted: self.shared.voting_delay_until.left(now),
             ceiling: self.shared.disk.ceiling,
-            reference: self.shared.consistency.reference,
-            admissions: self.shared.consistency.admissions.clone(),
+            reference: self.shared.consistency.reference(),
+            admissions: self.shared.consistency.admissions().to_vec(),
             away: self.shared.peer(node).filter(|it| it.boot == Some(boot)).and_then(|it| it.away),
             membership: self.shared.members.active.clone(),
             agreed: self.shared.members.agreed,
@@ -267,8 +267,7 @@ impl Node {
             self.shared.cluster_evidence.note_answer(from, answer, &self.shared.members);
         }
 
-        let reported = [self.shared.consistency.away, answer.away];
-        self.shared.consistency.away = reported.into_iter().flatten().min();
+        self.shared.rejoin.record_downtime(answer.away);
     }
 
     fn on_withdrawals(

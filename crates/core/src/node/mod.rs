@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use vipward_faults::fault;
 
+use self::commands::PendingAdmission;
 pub use self::text::reload::CHANGES_ARBITER;
 use crate::cluster::certificate_files::CertificateList;
 use crate::cluster::commands::Forward;
@@ -57,6 +58,13 @@ pub struct Node {
     /// The groups that were added and have not started yet, or were removed.
     idle: Vec<Group>,
     forwards: Vec<Forward>,
+    pending_admissions: Vec<PendingAdmission>,
+    /// The maintenance commands that await a write to disk, each with the requested state.
+    maintenance_replies: Vec<(ReplyTarget, bool)>,
+    /// When this node's configuration began to differ from the cluster's reference configuration.
+    drift_since: Option<Timestamp>,
+    /// When the load balancer stopped running the configuration that is on disk.
+    unapplied_since: Option<Timestamp>,
 }
 
 impl Node {
@@ -73,7 +81,16 @@ impl Node {
         let shared = Shared::new(config, boot, seed, disk, now);
         let all = shared.config.group_ids().map(|id| Group::new(&shared, id));
         let (groups, idle) = all.partition(|group| shared.config.has_group(group.id));
-        Self { shared, groups, idle, forwards: Vec::new() }
+        Self {
+            shared,
+            groups,
+            idle,
+            forwards: Vec::new(),
+            pending_admissions: Vec::new(),
+            maintenance_replies: Vec::new(),
+            drift_since: None,
+            unapplied_since: None,
+        }
     }
 
     /// Processes one input. This is the only function that changes the node's state.
@@ -158,10 +175,7 @@ impl Node {
                 self.shared.certificates.set_expired(names.as_deref())
             }
             Input::HostFacts(facts) => self.shared.host_facts = facts,
-            Input::DiscoveredInputs(inputs) => {
-                self.shared.consistency.discovered_inputs = inputs;
-                self.shared.beat_now = true; // The master tests a switchover against the last heartbeat.
-            }
+            Input::DiscoveredInputs(inputs) => self.shared.record_inputs(inputs),
             Input::Handshakes(results) => self.shared.certificates.set_handshakes(now, &results),
             Input::CertificateFiles(paths) => {
                 self.shared.certificates.files = CertificateList::new(paths)
@@ -251,8 +265,12 @@ impl Node {
             Input::Switchover { id, switchover } => {
                 self.on_switchover(now, switchover, ReplyTarget::Operator(id), out);
             }
-            Input::Manifest(last_scan) => self.on_manifest(now, last_scan, out),
-            Input::Compared { with, differences } => self.on_compared(with, differences),
+            Input::Manifest(last_scan) => {
+                Cx { now, shared: &mut self.shared, out }.record_scan(last_scan)
+            }
+            Input::Compared { with, differences } => {
+                self.shared.consistency.record_differences(with, differences)
+            }
             Input::PullFinished(outcome) => self.on_pull_finished(now, outcome, out),
             Input::Admit { id, node } => self.on_admit(now, node, ReplyTarget::Operator(id), out),
             Input::Drill { id, to, order } => {
@@ -301,7 +319,9 @@ impl Node {
         // run is requested.
         let current = state.last_digest.replace(digest) == Some(digest);
         state.passed_with = (passed && current).then_some(digest);
-        self.shared.consistency.checking.take_if(|_| !current);
+        if !current {
+            self.shared.consistency.forget_requested_checks();
+        }
         if state.record_result(now, passed, of_check) {
             let state = state.state;
             out.push(Output::Event(Event::node(EventKind::CheckChanged { check, state })));

@@ -38,11 +38,11 @@ impl Node {
             standing_reason: self.standing_reason(now).map(Into::into),
             muted: shared.voting_delay_until.left(now),
             digest: shared.digest().known().unwrap_or(shared.config.shared),
-            reference: shared.consistency.reference,
+            reference: shared.consistency.reference(),
             consistent: shared.verified_consistency(shared.config.me),
             changed: shared.changed_side(shared.config.me),
             drift_advice: self.drift_advice(shared.config.me).map(Into::into),
-            drift_since: shared.consistency.drift_since,
+            drift_since: self.drift_since,
             reboot_warnings: self.reboot_warnings(),
             site_warnings: self.site_warnings(),
             has_worse_certificate: shared
@@ -127,7 +127,7 @@ impl Node {
         let differing_node = if let AlarmName::ConfigDrift(node) = name {
             Some(node)
         } else {
-            let has_repair_failed = self.shared.consistency.pull.failed.is_some();
+            let has_repair_failed = self.shared.consistency.pull_failure().is_some();
             (name == AlarmName::Quarantined && !has_repair_failed).then_some(self.shared.config.me)
         };
         let repeats_action = differing_node

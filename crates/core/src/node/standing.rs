@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::Node;
 use vipward_faults::fault;
 
-use crate::cluster::consistency::{Absence, ConfigClass, History};
+use crate::cluster::consistency::{ConfigClass, History};
+use crate::cluster::rejoin::Absence;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::protocol::alarm::AlarmName;
@@ -99,10 +100,7 @@ impl Node {
         reason: &str,
         out: &mut Vec<Output>,
     ) {
-        self.shared.consistency.absence = absence;
-        self.shared.consistency.joined_at = now;
-        self.shared.consistency.quorum_at = None;
-        self.shared.consistency.may_skip_probation = true;
+        self.shared.rejoin.begin(now, absence);
         self.change_standing(now, Standing::Joining, reason, out);
     }
 
@@ -115,8 +113,7 @@ impl Node {
         out: &mut Vec<Output>,
     ) {
         let from = std::mem::replace(&mut self.shared.standing, to);
-        self.shared.consistency.since = now;
-        self.shared.consistency.healthy_since = now;
+        self.shared.rejoin.record_standing(now);
         self.shared.beat_now = true;
         if from == to {
             return;
@@ -125,34 +122,28 @@ impl Node {
         let reason: Arc<str> = reason.into();
         out.push(Output::Event(Event::node(EventKind::StandingChanged { from, to, reason })));
 
+        self.shared.consistency.enter_standing(to);
         let mut cx = Cx { now, shared: &mut self.shared, out };
         match to {
-            Standing::Quarantined => cx.shared.consistency.in_service = None,
-            // Keep the quarantine alarms until the repeated consistency check has a result.
-            Standing::Joining => {}
+            // A joining node keeps these alarms until the repeated consistency check has a result.
+            Standing::Quarantined | Standing::Joining => {}
             Standing::Maintenance | Standing::Probation | Standing::Ready => {
                 cx.clear(AlarmName::Quarantined);
                 cx.clear(AlarmName::PullFailed);
-                cx.shared.consistency.comparison = None;
-                cx.shared.consistency.pull.failed = None;
             }
         }
 
         if to == Standing::Ready && !self.groups.iter().any(is_holding) {
-            // The node is fully back in service, so reset the record of how long it was down or without quorum.
-            cx.shared.consistency.absence = Absence::Gap(Duration::ZERO);
+            cx.shared.rejoin.finish();
         }
 
-        if to.is_eligible()
-            && !from.is_eligible()
-            && cx.shared.consistency.absence != Absence::Restart
+        if to.is_eligible() && !from.is_eligible() && cx.shared.rejoin.absence() != Absence::Restart
         {
             for group in &mut self.groups {
                 group.delay_election(&mut cx);
             }
         }
         if !to.is_eligible() {
-            cx.shared.consistency.admitted = None;
             for group in &mut self.groups {
                 group.withdraw_candidacy(&mut cx, "this node is no longer eligible to be master");
             }
@@ -162,16 +153,16 @@ impl Node {
     /// Advances the eligibility state machine.
     #[fault(DeposedUnnoticed: deposed = false)]
     pub(super) fn update_standing(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        self.forget_void_admissions();
+        self.shared.forget_void_admissions();
         if self.shared.is_witness() {
             self.join_as_witness(now, out);
             return;
         }
 
-        let deposed = std::mem::take(&mut self.shared.consistency.deposed);
+        let deposed = self.shared.rejoin.take_deposition();
         if deposed && self.shared.standing.is_eligible() {
             let gap = now.since(self.shared.answered_at());
-            let known = match self.shared.consistency.absence {
+            let known = match self.shared.rejoin.absence() {
                 Absence::Gap(before) => before,
                 Absence::Restart => Duration::ZERO,
             };
@@ -205,7 +196,7 @@ impl Node {
 
     fn join(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         if self.shared.has_quorum_since_rejoin() {
-            self.shared.consistency.quorum_at.get_or_insert(now);
+            self.shared.rejoin.record_quorum(now);
         }
 
         match self.compare_with_reference(now) {
@@ -260,24 +251,20 @@ impl Node {
     fn enter_by_admission(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let reason = "an operator admitted it with its configuration";
         self.change_standing(now, Standing::Probation, reason, out);
-        self.shared.consistency.may_skip_probation = false;
-        self.shared.consistency.admitted = Some(self.shared.digest());
+        self.shared.rejoin.probation.require();
+        self.shared.record_entry_by_admission();
     }
 
     fn enter_by_cold_start(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let reason = "there is no master, and all load balancers have the same new configuration";
         self.change_standing(now, Standing::Probation, reason, out);
-        self.shared.consistency.may_skip_probation = false;
-
-        // The election will show whether this node has missed a change. The last master already knows that it has not.
-        if self.shared.assessment().reason != History::LastMaster {
-            self.shared.consistency.in_service = None;
-        }
+        self.shared.rejoin.probation.require();
+        self.shared.record_entry_by_cold_start();
     }
 
     fn leave_quarantine(&mut self, now: Timestamp, reason: &str, out: &mut Vec<Output>) {
         self.change_standing(now, Standing::Probation, reason, out);
-        self.shared.consistency.may_skip_probation = false;
+        self.shared.rejoin.probation.require();
     }
 
     /// Repeats the consistency check for a quarantined node.
@@ -302,11 +289,11 @@ impl Node {
         }
 
         // Drift with which the node rejoined lets it skip probation, but drift that appears afterwards does not.
-        let assessment = self.shared.assessment();
-        let has_new_drift = !assessment.is_up_to_date
-            && (self.shared.consistency.was_in_sync || assessment.reason != History::Unchanged);
-        self.shared.consistency.may_skip_probation &= !has_new_drift;
-        if self.shared.consistency.may_skip_probation
+        let has_new_drift = self.shared.has_new_drift();
+        if has_new_drift {
+            self.shared.rejoin.probation.require();
+        }
+        if self.shared.rejoin.probation.may_skip()
             && let Some(reason) = self.skips_probation()
         {
             self.change_standing(now, Standing::Ready, reason, out);
@@ -319,8 +306,8 @@ impl Node {
             return;
         }
 
-        if !assessment.is_up_to_date || !self.is_healthy_with_quorum(now) {
-            self.shared.consistency.healthy_since = now;
+        if !self.shared.assessment().is_up_to_date || !self.is_healthy_with_quorum(now) {
+            self.shared.rejoin.probation.restart(now);
         } else if self.probation_ends_at() <= now {
             let reason = "up to date and healthy throughout probation";
             self.change_standing(now, Standing::Ready, reason, out);
@@ -332,7 +319,7 @@ impl Node {
         if self.shared.standing != Standing::Probation {
             return Timestamp::NEVER;
         }
-        self.shared.consistency.healthy_since + self.shared.config.probation
+        self.shared.rejoin.probation.ends_at(self.shared.config.probation)
     }
 
     /// Whether this node, which is on probation, has become outdated and must be quarantined.
@@ -340,19 +327,10 @@ impl Node {
     /// A difference that appears just after the node's return counts, because a master's reload is detected with a
     /// delay. A later difference may be a rollout in progress, so it counts only if automatic repair is enabled.
     fn is_left_behind(&self, now: Timestamp) -> bool {
-        let consistency = &self.shared.consistency;
-        let just_back =
-            now.since(consistency.since) <= self.shared.interval() * PROPAGATION_HEARTBEATS;
-        let is_change_of_master = match consistency.in_service {
-            Some(before) => before.digest == self.shared.digest(),
-            // The node entered service by a cold start, and a master has been elected since.
-            None => consistency.first_master.is_some(),
-        };
+        let on_probation_for = now.since(self.shared.rejoin.standing_since());
+        let just_back = on_probation_for <= self.shared.interval() * PROPAGATION_HEARTBEATS;
 
-        let assessment = self.shared.assessment();
-        is_change_of_master
-            && assessment.class == ConfigClass::Outdated
-            && !assessment.is_up_to_date
+        self.shared.is_left_behind()
             && !self.groups.iter().any(|group| group.has_yielded_by_comparison(&self.shared))
             && !self.groups.iter().any(|group| matches!(group.role, Role::Master(_)))
             && (just_back || self.shared.config.repair == Repair::Pull)
@@ -370,15 +348,8 @@ impl Node {
     /// Quarantines this node if it is in service only through an operator's override (`vipward admit`) that is now
     /// void. Returns whether it did so.
     fn end_admission(&mut self, now: Timestamp, out: &mut Vec<Output>) -> bool {
-        let Some(admitted) = self.shared.consistency.admitted else { return false };
-        let assessment = self.shared.assessment();
-        if assessment.class.is_current() {
-            self.shared.consistency.admitted = None;
-            return false;
-        }
         let is_master = self.groups.iter().any(|group| matches!(group.role, Role::Master(_)));
-        let holds = self.shared.digest() == admitted && assessment.is_admitted;
-        if is_master || holds {
+        if !self.shared.has_admission_ended() || is_master {
             return false;
         }
         let reason = "its configuration or the reference has changed since an operator admitted it";
@@ -403,7 +374,7 @@ impl Node {
         let Some(digest) = shared.digest().known() else {
             return ComparisonResult::Wait(MissingInput::Scan);
         };
-        if shared.consistency.reference.is_none() {
+        if shared.consistency.reference().is_none() {
             return ComparisonResult::New;
         }
 
@@ -434,7 +405,7 @@ impl Node {
         let timeout = shared.interval() * PROPAGATION_HEARTBEATS;
         let longest_wait = timeout.max(shared.lease());
         let may_wait =
-            joining && shared.consistency.quorum_at.is_none_or(|at| now.since(at) < longest_wait);
+            joining && shared.rejoin.quorum_at().is_none_or(|at| now.since(at) < longest_wait);
         let awaits_master =
             may_wait && first.is_none_or(|group| group.current_master(shared, now).is_none());
         if class != ConfigClass::Outdated {

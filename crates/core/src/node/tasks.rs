@@ -130,12 +130,8 @@ impl Node {
     }
 
     fn standing_changes_at(&self) -> Timestamp {
-        let leaves = self
-            .shared
-            .consistency
-            .pending_maintenance
-            .as_ref()
-            .map_or(Timestamp::NEVER, |it| it.until);
+        let leaves =
+            self.shared.pending_maintenance.as_ref().map_or(Timestamp::NEVER, |it| it.until);
         let served = self.probation_ends_at();
         if served > self.shared.now { leaves.min(served) } else { leaves }
     }
@@ -145,7 +141,7 @@ impl Node {
     }
 
     fn admissions_end_at(&self) -> Timestamp {
-        soonest(self.shared.consistency.pending_admissions.iter().map(|pending| pending.until))
+        soonest(self.pending_admissions.iter().map(|pending| pending.until))
     }
 
     fn write_given_up_at(&self) -> Timestamp {

@@ -2,20 +2,11 @@
 
 use vipward_faults::fault;
 
-use crate::cluster::commands::ReplyTarget;
 use crate::cluster::peer::Peer;
-use crate::cluster::shared::Shared;
+use crate::cluster::shared::{Cx, Shared};
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::reference::{Admission, Reference};
-use crate::protocol::types::{Digest, NodeId, Timestamp};
-
-/// An operator override of the consistency check (`vipward admit`) that a quorum has not recorded yet.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub(crate) struct PendingAdmission {
-    pub(crate) reply: ReplyTarget,
-    pub(crate) node: NodeId,
-    pub(crate) digest: Digest,
-    pub(crate) until: Timestamp,
-}
+use crate::protocol::types::{Digest, NodeId};
 
 impl Admission {
     /// Whether this operator override is obsolete, because the reference configuration now equals the admitted
@@ -71,6 +62,56 @@ impl Shared {
         self.consistency.admissions.push(admission);
         self.beat_now = true;
         admission
+    }
+
+    #[fault(AdmissionForAnyDigest: differs = false)]
+    fn is_obsolete(&self, admission: &Admission) -> bool {
+        let digest = self.digest_of(admission.node);
+        let differs = digest.is_some_and(|digest| digest != admission.digest);
+        admission.is_void(self.consistency.reference) || differs
+    }
+
+    pub(crate) fn forget_void_admissions(&mut self) {
+        let mut admissions = std::mem::take(&mut self.consistency.admissions);
+        admissions.retain(|admission| !self.is_obsolete(admission));
+        self.consistency.admissions = admissions;
+    }
+
+    /// Records that this node is entering service through an operator's override.
+    pub(crate) fn record_entry_by_admission(&mut self) {
+        self.consistency.admitted = Some(self.digest());
+    }
+
+    /// Whether this node is in service only through an override that is void now. Forgets the override if the node no
+    /// longer needs it.
+    pub(crate) fn has_admission_ended(&mut self) -> bool {
+        let Some(admitted) = self.consistency.admitted else { return false };
+        let assessment = self.assessment();
+        if assessment.class.is_current() {
+            self.consistency.admitted = None;
+            return false;
+        }
+        self.digest() != admitted || !assessment.is_admitted
+    }
+}
+
+impl Cx<'_> {
+    /// Adopts a reported override, if it is valid and newer than the known one for its node.
+    pub(crate) fn learn_admission(&mut self, admission: Admission) {
+        let Admission { node, digest, version, .. } = admission;
+        let known = self.shared.consistency.admissions.iter().find(|known| known.node == node);
+        if !self.shared.config.is_balancer(node)
+            || known.is_some_and(|known| known.version >= version)
+            || self.shared.is_obsolete(&admission)
+        {
+            return;
+        }
+
+        let admissions = &mut self.shared.consistency.admissions;
+        admissions.retain(|known| known.node != node);
+        admissions.push(admission);
+        admissions.sort_unstable_by_key(|known| known.node);
+        self.event(Event::node(EventKind::Admitted { node, digest }));
     }
 }
 

@@ -49,7 +49,7 @@ impl Shared {
     fn is_serving_own_files(&self, has_clients: bool) -> bool {
         let is_loaded = self.is_applied() || self.running_digest() == Some(self.contents());
         let may_be_in_effect = is_loaded || has_clients;
-        let is_repairing = self.consistency.pull.running.is_some() || self.has_wrong_repair();
+        let is_repairing = self.consistency.pulling_since().is_some() || self.has_wrong_repair();
         self.standing.is_eligible() && may_be_in_effect && !is_repairing
     }
 

@@ -160,3 +160,6 @@ fn history(facts: &ConfigFacts) -> History {
         History::Planned
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,8 +5,9 @@
 
 use vipward_faults::fault;
 
-use super::class::{Assessment, ConfigClass, ConfigFacts, assess};
-use crate::cluster::shared::Shared;
+use super::class::{Assessment, ConfigClass, ConfigFacts, History, assess};
+use crate::cluster::shared::{Cx, Shared};
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::history::ChangedSide;
 use crate::protocol::input::ConfigScan;
 use crate::protocol::reference::InService;
@@ -97,6 +98,32 @@ impl Shared {
         self.update_absence();
     }
 
+    /// Records that this node is entering service by a cold start. The election will show whether it has missed a
+    /// change. The last master already knows that it has not.
+    pub(crate) fn record_entry_by_cold_start(&mut self) {
+        if self.assessment().reason != History::LastMaster {
+            self.consistency.in_service = None;
+        }
+    }
+
+    /// Whether this node lacks a change that has appeared since it began to rejoin.
+    pub(crate) fn has_new_drift(&self) -> bool {
+        let Assessment { is_up_to_date, reason, .. } = self.assessment();
+        !is_up_to_date && (self.consistency.was_in_sync || reason != History::Unchanged)
+    }
+
+    /// Whether this node is outdated because the master has changed, while its own files have not.
+    pub(crate) fn is_left_behind(&self) -> bool {
+        let is_change_of_master = match self.consistency.in_service {
+            Some(before) => before.digest == self.digest(),
+            // The node entered service by a cold start, and a master has been elected since.
+            None => self.consistency.first_master.is_some(),
+        };
+
+        let Assessment { class, is_up_to_date, .. } = self.assessment();
+        is_change_of_master && class == ConfigClass::Outdated && !is_up_to_date
+    }
+
     pub(crate) fn is_witness(&self) -> bool {
         !self.config.is_balancer(self.config.me)
     }
@@ -159,10 +186,19 @@ impl Shared {
         }
         self.live_beat(node)?.digest.known()
     }
+}
 
-    /// Whether this node's configuration results from a repair that should have produced a different one.
-    pub(crate) fn has_wrong_repair(&self) -> bool {
-        let failed = self.consistency.pull.failed.as_ref();
-        failed.is_some_and(|pull| pull.applied && pull.digests.0 == self.digest())
+impl Cx<'_> {
+    /// Stores the result of a configuration scan.
+    pub(crate) fn record_scan(&mut self, last_scan: ConfigScan) {
+        let before = self.shared.consistency.last_scan.as_ref();
+        let digests = |scan: &ConfigScan| (scan.digest, scan.contents);
+        if before.map(digests) != Some(digests(&last_scan)) {
+            self.shared.beat_now = true;
+        }
+        if before.is_some_and(|before| before.problems != last_scan.problems) {
+            self.clear(AlarmName::ConfigUnreadable);
+        }
+        self.shared.consistency.last_scan = Some(last_scan);
     }
 }

@@ -19,6 +19,12 @@ fn is_equal(first: &DiscoveredInputs, second: &DiscoveredInputs, name: &str) -> 
 }
 
 impl Shared {
+    /// Stores this node's discovered inputs; `None` if they are unknown.
+    pub(crate) fn record_inputs(&mut self, inputs: Option<Arc<DiscoveredInputs>>) {
+        self.consistency.discovered_inputs = inputs;
+        self.beat_now = true; // The master tests a switchover against the last heartbeat.
+    }
+
     /// The discovered inputs of this node or of a reachable peer; `None` if they are unknown.
     pub(crate) fn inputs_of(&self, node: NodeId) -> Option<&DiscoveredInputs> {
         if node == self.config.me {

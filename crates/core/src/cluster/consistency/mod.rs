@@ -33,8 +33,9 @@
 //!
 //! # Files
 //!
-//! `class` has the decision, and `facts` gathers its input. `master`, `changes` and `absence` record the evidence.
-//! `peers` interprets the classes that other nodes report. `node/standing.rs` turns the class into an eligibility state.
+//! `class` has the decision, and `facts` gathers its input. `reference`, `master`, `changes`, `absence` and `admissions`
+//! record the evidence, and `repair` the progress of a repair. `peers` interprets the classes that other nodes report.
+//! `node/standing.rs` turns the class into an eligibility state, with the timers of `cluster/rejoin.rs`.
 //! `inputs` compares the discovered files outside `consistency.files`, which affect no class.
 
 mod absence;
@@ -45,9 +46,10 @@ mod facts;
 mod inputs;
 mod master;
 mod peers;
+mod reference;
+mod repair;
 mod state;
 
-pub(crate) use admissions::PendingAdmission;
 pub(crate) use class::{ConfigClass, History};
 pub(crate) use master::FirstGroup;
-pub(crate) use state::{Absence, Comparison, Consistency, FailedPull, PendingMaintenance};
+pub(crate) use state::Consistency;

@@ -131,7 +131,7 @@ pub(crate) fn config_unreadable(problems: &str) -> String {
 }
 
 pub(crate) fn balancer_not_running(shared: &Shared) -> String {
-    let effect = match shared.consistency.reference {
+    let effect = match shared.consistency.reference() {
         Some(_) => "a node with the previous one still counts as in sync",
         None => "without a reference no node is ever quarantined",
     };

@@ -114,7 +114,7 @@ impl Node {
             standbys.filter(|node| group.comparison_of(shared, *node).has_yielded);
         let Some(former) = former_masters.find(has_own_change) else { return };
 
-        let comparison = shared.consistency.comparison.as_ref();
+        let comparison = shared.consistency.comparison();
         let found = comparison
             .filter(|comparison| [former, master].contains(&comparison.with))
             .and_then(|comparison| comparison.found.as_ref());

@@ -130,7 +130,7 @@ impl Node {
 
     /// The pattern that ends the drift of `node`, if only links to directories differ.
     fn link_exclusion(&self, node: NodeId) -> Option<&str> {
-        let comparison = self.shared.consistency.comparison.as_ref()?;
+        let comparison = self.shared.consistency.comparison()?;
         let is_about_node = [comparison.with, self.shared.config.me].contains(&node);
         comparison.found.as_ref().filter(|_| is_about_node)?.exclusions.as_deref()
     }

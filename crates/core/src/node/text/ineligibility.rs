@@ -279,7 +279,7 @@ impl Node {
     fn why_quarantined(&self) -> String {
         let me = self.shared.config.name(self.shared.config.me);
         let holder = self.reference_holder().map(|node| self.shared.config.name(node));
-        let compared = self.shared.consistency.comparison.as_ref();
+        let compared = self.shared.consistency.comparison();
         let found = compared.and_then(|it| Some((it.with, it.found.as_ref()?)));
 
         let mut sentence = match holder {
@@ -297,8 +297,8 @@ impl Node {
                 sentence += &format!(" from {with}");
             }
         }
-        if let Some(failed) = &self.shared.consistency.pull.failed {
-            sentence += &format!("; the last repair failed: {}", failed.what);
+        if let Some(failure) = self.shared.consistency.pull_failure() {
+            sentence += &format!("; the last repair failed: {failure}");
         }
 
         let remedy = self.drift_remedy(self.shared.config.me);
@@ -360,10 +360,10 @@ impl Node {
         }
 
         let (name, master_name) = (shared.config.name(node), shared.config.name(master));
-        let comparison =
-            shared.consistency.comparison.as_ref().filter(|it| {
-                [(node, master), (master, node)].contains(&(shared.config.me, it.with))
-            });
+        let comparison = shared
+            .consistency
+            .comparison()
+            .filter(|it| [(node, master), (master, node)].contains(&(shared.config.me, it.with)));
         let found = comparison.and_then(|it| it.found.as_ref()).filter(|it| it.total > 0);
         let details = found.map(|it| format!(", in {}", entries(it))).unwrap_or_default();
 

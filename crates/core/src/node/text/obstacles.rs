@@ -33,7 +33,7 @@ impl Node {
                 format!("is still joining: {}", self.why_joining(shared.now).why)
             }
             Obstacle::Standing(standing) if me => {
-                let found = shared.consistency.comparison.as_ref().and_then(|it| it.found.as_ref());
+                let found = shared.consistency.comparison().and_then(|it| it.found.as_ref());
                 let found =
                     found.filter(|found| found.total > 0 && *standing == Standing::Quarantined);
                 let named = found.map_or_else(String::new, |it| format!(" ({})", entries(it)));
