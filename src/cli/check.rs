@@ -18,8 +18,7 @@ use vipward_transport::{self as transport, LinkReport};
 
 use super::print::err;
 use super::{Exit, print, report_run_error};
-use crate::daemon::providers::ProviderSet;
-use crate::daemon::{self, Certificates, NodeIdentity, RunError};
+use crate::daemon::{self, Certificates, NodeIdentity, ProviderSet, RunError};
 
 /// How long to wait for a cloud client to become ready.
 const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,8 +1,7 @@
 //! Relates `vipward.toml` to the load balancer that is really running. `init`, `import`, `check` and the daemon share
-//! this view, so that they report the same gaps. `fit` derives settings from the load balancer, and `sync` repairs its files.
+//! this view, so that they report the same gaps. `fit` derives settings from the load balancer.
 
 pub(crate) mod certificates;
-pub(crate) mod config_test;
 mod conflicts;
 pub(crate) mod container;
 mod engine;
@@ -12,12 +11,12 @@ mod limits;
 pub(crate) mod probe;
 pub(crate) mod return_routes;
 pub(crate) mod service_unit;
-pub(crate) mod sync;
 mod text;
 mod traffic;
 pub(crate) mod unlisted_inputs;
 mod unloaded;
 mod unverified;
+pub(crate) mod validation;
 
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
 pub(crate) use gaps::{GapKind, gaps};

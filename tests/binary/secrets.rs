@@ -1,5 +1,5 @@
 //! Plants a secret in each place that can hold one, and searches everything that is public for them: the traffic between the
-//! nodes, the webhook and the read-only port. The checks of LVS servers need IPVS, so `lvs_status` has their test.
+//! nodes, the webhook and the read-only port. The checks of LVS servers need IPVS, so `src/daemon/lvs/status.rs` has their test.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -10,7 +10,7 @@
 //!
 //! [`AddressProvider`] is the interface that each cloud implements. This crate has one implementation,
 //! [`command::CommandProvider`], which runs an external program; the rest of the crate is provider-independent. The clouds'
-//! implementations are in `vipward-aws` and `vipward-alibaba`. The daemon's `ProviderSet` (`src/daemon/providers.rs`) routes each call to the
+//! implementations are in `vipward-aws` and `vipward-alibaba`. The daemon's `ProviderSet` (`src/daemon/cloud/providers.rs`) routes each call to the
 //! provider that manages the address, so a group can mix providers.
 
 mod call;

@@ -1,4 +1,4 @@
-//! The command line of `vipward sync`, whose logic is in `site::sync`.
+//! The command line of `vipward sync`, whose logic is in `sync`.
 
 mod report;
 
@@ -8,9 +8,7 @@ use anyhow::Result;
 use vipward_admin::api::Client;
 
 use super::{DEFAULT_CONFIG, Exit, SocketArgs, print};
-use crate::site::sync::{
-    LocalFile, Outcome, Proposal, Records, RecoveryGuard, Report, apply, recover,
-};
+use crate::sync::{LocalFile, Outcome, Proposal, Records, RecoveryGuard, Report, apply, recover};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SyncArgs {

@@ -13,7 +13,7 @@ use super::SyncArgs;
 use crate::cli::operator::is_no_daemon;
 use crate::cli::style::STRONG;
 use crate::cli::{Exit, print};
-use crate::site::sync::{CommandChange, Consent, Outcome, Report, describe};
+use crate::sync::{CommandChange, Consent, Outcome, Report, describe};
 
 impl Report {
     /// Prints the proposed changes.

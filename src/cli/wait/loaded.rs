@@ -16,7 +16,7 @@ use vipward_manifest::{Load, LoadedBy, Locator};
 use vipward_sys::terminal::printable;
 
 use super::conditions::{Condition, Unmet};
-use crate::site::config_test::ConfigTest;
+use crate::site::validation::ConfigTest;
 use crate::site::{error_log, file_list, may_need_reload};
 
 pub(super) async fn unmet(client: &Client, time_limit: Duration) -> Option<Unmet> {

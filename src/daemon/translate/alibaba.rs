@@ -60,7 +60,8 @@ mod tests {
     use vipward_config::{Address, parse};
     use vipward_core::NodeId;
 
-    use crate::daemon::{reload_limits, translate};
+    use crate::daemon::reload::limits;
+    use crate::daemon::translate;
 
     #[test]
     fn alibaba_cloud_replaces_ec2_and_the_arbiter_keeps_its_own_endpoint() {
@@ -93,7 +94,7 @@ mod tests {
             .replace("vtb-", "rtb-");
         let current = parse(text, "vipward.toml").unwrap();
         let new = parse(&on_ec2, "vipward.toml").unwrap().with_ids_of(&current);
-        let refusals = reload_limits::restart_only_changes(&current, &new, "lb-a");
+        let refusals = limits::restart_only_changes(&current, &new, "lb-a");
         assert!(refusals.iter().any(|it| it.starts_with("cloud.provider")), "{refusals:?}");
     }
 }

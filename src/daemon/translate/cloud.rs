@@ -10,7 +10,7 @@ use vipward_core::{AddressId, NodeId};
 use vipward_sys::redaction::public_url;
 
 use super::listed;
-use crate::daemon::providers;
+use crate::daemon::cloud::providers;
 
 pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
     let services = config.lvs_of(me).into_iter().flat_map(|lvs| &lvs.services);

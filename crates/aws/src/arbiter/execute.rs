@@ -10,8 +10,8 @@ use vipward_cloud::fence::Fence;
 use vipward_core::{ArbiterCall, ArbiterOperation, ArbiterOutcome, ArbiterRecord, RecordVersion};
 use vipward_sys::repeats::FailureLog;
 
-use super::self_test::{RequestKind, describe_error};
 use super::store::{Store, StoreError, StoredRecord, condition};
+use super::verification::{RequestKind, describe_error};
 use super::{Arbiter, Clock, record};
 use crate::sdk::one_line;
 

@@ -5,11 +5,11 @@
 //!   ArbiterCall ──> run ──> Arbiter::execute ──> record (JSON) ──> Store: s3 | dynamodb
 //!                             │                                     │ conditional writes only
 //!   Input::ArbiterFinished <──┘                                     └─ Fence: not_after
-//!   Input::ArbiterChecked  <── run_checks ──> self_test: on this node's own test record
+//!   Input::ArbiterChecked  <── run_checks ──> verification: on this node's own test record
 //! ```
 //!
 //! While both load balancers are healthy, the core issues no calls and no group's record is accessed. Periodic reads of
-//! this node's test record keep connections open, so that the first real request needs no handshake. `self_test` uses
+//! this node's test record keep connections open, so that the first real request needs no handshake. `verification` uses
 //! the same record to verify that the store is reliable.
 
 mod dynamodb;
@@ -18,11 +18,11 @@ mod record;
 mod retirement;
 mod run;
 mod s3;
-mod self_test;
 mod standalone;
 mod store;
 #[cfg(test)]
 mod tests;
+mod verification;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

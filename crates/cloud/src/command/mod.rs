@@ -13,7 +13,7 @@
 //! If the cloud rate-limits a preflight, a node that passed the previous one still passes. Likewise, one busy response
 //! (status 13) from `prove` does not fail the preflight, but two in a row do.
 
-mod contract_test;
+mod contract;
 mod lock;
 mod output;
 mod run;
@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub use contract_test::{ContractCheck, TryMoveError, try_move};
+pub use contract::{ContractCheck, TryMoveError, try_move};
 use futures_util::future::join_all;
 use lock::AddressLock;
 use output::{Assignment, Failure};

@@ -16,7 +16,7 @@ use super::elements::{self, Changes};
 use super::forwarding::Forwarding;
 use super::kernel::{Endpoint, Installed, Kernel, KernelError};
 use super::layout::{Layout, Settings};
-use super::path_test::PathTests;
+use super::path_probe::PathTests;
 use super::plans::add_plan;
 use super::publisher::Publisher;
 use super::served::Served;

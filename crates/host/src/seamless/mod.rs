@@ -17,7 +17,7 @@ mod forwarding;
 mod handle;
 mod kernel;
 mod layout;
-mod path_test;
+mod path_probe;
 mod plans;
 mod publisher;
 mod renewal;

@@ -15,7 +15,7 @@ use vipward_core::bridge::{ELEMENT_TIMEOUT, Stage};
 use vipward_sys::netlink::BRIDGE_TUNNEL;
 
 use super::layout::{Group, Layout, Peer, Vip, control_network};
-use super::path_test::{SHIFTED_PORTS, STAGES};
+use super::path_probe::{SHIFTED_PORTS, STAGES};
 use super::renewal::{self, RenewedSet};
 use super::routing::{
     self, RETURNED_PROBE_PORT, SOURCE_PORTS, TUNNEL_ID, TUNNEL_OVERHEAD, TUNNEL_PORT,
@@ -103,7 +103,7 @@ impl Rules<'_> {
             ("$renewed", renewal::sets(self.layout).map(renewal_values).collect()),
         ];
 
-        let mut templates = vec![include_str!("rules.nft"), include_str!("path_test.nft")];
+        let mut templates = vec![include_str!("rules.nft"), include_str!("path_probe.nft")];
         if self.layout.adapts_to_ufw && self.family.is_ipv4() {
             templates.push(include_str!("ufw.nft"));
         }

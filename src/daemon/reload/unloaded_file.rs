@@ -1,0 +1,52 @@
+//! Detects a `vipward.toml` that has changed on disk without a reload, which the next start would load.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use vipward_admin::api::RebootWarningDocument;
+use vipward_manifest::Hash;
+
+use crate::daemon::admin::handler::AdminHandler;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A file on disk that differs from the running configuration.
+#[derive(Clone, Copy)]
+pub(crate) struct UnloadedFile {
+    /// The digest of the running configuration. A reload changes it, which ends the warning immediately.
+    running: Hash,
+    is_valid: bool,
+}
+
+/// Compares the file on disk with the running configuration, until the task is cancelled.
+pub(crate) async fn watch(handler: Arc<AdminHandler>) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let (path, running) = (handler.config_path.clone(), handler.consistency.shared_digest());
+        let read =
+            spawn_blocking(move || vipward_config::load(&path).map(|it| Hash(it.digest.0)).ok());
+        let Ok(on_disk) = read.await else { return };
+        let unloaded = UnloadedFile { running, is_valid: on_disk.is_some() };
+        *handler.unloaded_file.lock().unwrap_or_else(PoisonError::into_inner) =
+            (on_disk != Some(running)).then_some(unloaded);
+    }
+}
+
+/// The warning for the status of the load balancer `node`.
+pub(crate) fn warning(handler: &AdminHandler, node: &str) -> Option<RebootWarningDocument> {
+    let unloaded = *handler.unloaded_file.lock().unwrap_or_else(PoisonError::into_inner);
+    let unloaded = unloaded
+        .filter(|it| handler.member && it.running == handler.consistency.shared_digest())?;
+
+    let message = match unloaded.is_valid {
+        true => format!(
+            "{node} may be quarantined at its next restart or reboot: its vipward.toml has changed since it was \
+             loaded; `sudo vipward reload --dry-run` lists the changes"
+        ),
+        false => format!(
+            "the daemon of {node} would not start again: its vipward.toml has become invalid; run `sudo vipward check`"
+        ),
+    };
+    Some(RebootWarningDocument { node: node.to_owned(), message })
+}

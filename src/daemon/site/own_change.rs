@@ -1,0 +1,75 @@
+//! Tests a standby's change at once, so that neither `vipward wait` nor a trial with clients relies on older results.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use vipward_core::{ChangedSide, CheckEffect, CheckId, RoleName, Status};
+use vipward_sys::clock;
+
+use super::certificate_watch::RELOAD_OVERLAP;
+use crate::daemon::admin::handler::AdminHandler;
+
+/// Allows for a check's turn on a listener that counts connections.
+const RUN_TIMEOUT: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl AdminHandler {
+    /// Waits until the master can know this node's results since its last reload. Fails if a weighted check does.
+    pub(crate) async fn prepare_trial(&self) -> Result<(), String> {
+        if !self.status().await.is_some_and(|status| is_standby(&status)) {
+            return Ok(());
+        }
+
+        // `systemctl reload` returns before the load balancer has reloaded.
+        sleep(RELOAD_OVERLAP).await;
+        self.survey.findings(self).await;
+        self.consistency.refresh().await;
+
+        let failure = self.failures_of_change().await.into_iter().next();
+        failure.map_or(Ok(()), |failure| Err(format!("{failure}; correct or undo the change")))
+    }
+
+    /// Runs the weighted checks, if this standby has a change and the master passes them. They may be the only ones that
+    /// test a port, and their interval is often long.
+    pub(crate) async fn failures_of_change(&self) -> Vec<String> {
+        if !self.status().await.is_some_and(|status| has_change_to_test(&status)) {
+            return Vec::new();
+        }
+
+        let config = self.config.borrow().clone();
+        let checks = (0..=u8::MAX).map(CheckId).zip(config.checks_of(self.me));
+        let weighted: Vec<_> =
+            checks.filter(|(_, check)| matches!(check.effect, CheckEffect::Weight(_))).collect();
+
+        let asked = clock::now();
+        let has_passed =
+            |id| self.reasons.last_run(id).and_then(|run| run.passed_at) >= Some(asked);
+        self.run_checks.send_replace(());
+        let runs = async {
+            while !weighted.iter().all(|(id, _)| has_passed(*id)) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let _ = timeout(RUN_TIMEOUT, runs).await;
+
+        let node = self.names.borrow().my_name().to_owned();
+        let failures = weighted.iter().filter_map(|(id, check)| {
+            Some(format!(
+                "check {} on {node} failed: {}",
+                check.name,
+                self.reasons.describe(*id)?.full()
+            ))
+        });
+        failures.collect()
+    }
+}
+
+fn is_standby(status: &Status) -> bool {
+    status.groups.iter().any(|group| group.role == RoleName::Backup)
+}
+
+fn has_change_to_test(status: &Status) -> bool {
+    is_standby(status)
+        && status.changed.is_some_and(|side| side != ChangedSide::Master)
+        && status.groups.iter().all(|group| !group.is_master_weakened)
+}
