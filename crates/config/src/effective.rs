@@ -27,9 +27,7 @@ pub struct EffectiveConfig {
 /// [`ConfigErrors`] if the file cannot be read or is invalid.
 pub fn load_effective(path: &Path) -> Result<EffectiveConfig, ConfigErrors> {
     let name = path.display().to_string();
-    let text =
-        text(path).map_err(|fault| ConfigErrors(vec![ConfigProblem::of_file(&name, fault)]))?;
-    of_text(&text, &name)
+    of_text(&text(path, &name)?, &name)
 }
 
 pub(super) fn of_text(text: &str, name: &str) -> Result<EffectiveConfig, ConfigErrors> {

@@ -100,15 +100,19 @@ pub fn parse(text: &str, file_name: &str) -> Result<Config, ConfigErrors> {
 /// [`ConfigErrors`] if the file cannot be read or is invalid.
 pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
     let name = path.display().to_string();
-    let bytes = read_file(path)
-        .map_err(|fault| ConfigErrors(vec![ConfigProblem::of_file(&name, fault)]))?;
-    let text = str::from_utf8(&bytes).map_err(|error| {
-        let line =
-            1 + bytes.iter().take(error.valid_up_to()).filter(|byte| **byte == b'\n').count();
+    parse(&text(path, &name)?, &name)
+}
+
+fn text(path: &Path, name: &str) -> Result<String, ConfigErrors> {
+    let bytes =
+        read_file(path).map_err(|fault| ConfigErrors(vec![ConfigProblem::of_file(name, fault)]))?;
+
+    String::from_utf8(bytes).map_err(|error| {
+        let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
+        let line = 1 + valid.filter(|byte| **byte == b'\n').count();
         let message = format!("{error}; save the file as UTF-8");
-        ConfigErrors(vec![ConfigProblem::of_line(&name, line, message)])
-    })?;
-    parse(text, &name)
+        ConfigErrors(vec![ConfigProblem::of_line(name, line, message)])
+    })
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, String> {
