@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::fixture::{Cluster, Plan, Process, WITNESS, vipward, vipward_with, wait_until};
+use crate::fixture::{Cluster, Plan, Process, WITNESS, vipward_with, wait_until};
 
 /// Replaces text in the file of `lb-a`.
 fn edit(cluster: &mut Cluster, old: &str, new: &str) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use vipward_admin::api::{CheckDocument, GroupDocument, StatusDocument, SuccessorDocument};
-use vipward_core::{CheckState, Clearance, Level, Standing};
+use vipward_core::{CheckState, Clearance, Standing};
 
 use super::{STABLE_PERIOD, lvs_sync};
 

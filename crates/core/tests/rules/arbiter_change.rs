@@ -2,7 +2,6 @@
 
 use vipward_core::*;
 
-use crate::arbiter::arbiter;
 use crate::fixture::*;
 use crate::network::Net;
 use crate::storage::*;

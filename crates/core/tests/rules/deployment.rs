@@ -7,9 +7,7 @@ use vipward_core::*;
 use crate::comparison::{Site, defective_standbys, fails_if};
 use crate::fixture::*;
 use crate::handover::switchover;
-use crate::outputs::outcomes;
 use crate::rejoin_fixture::OTHER;
-use crate::starting_states::*;
 use crate::takeover::verdict;
 
 fn accept_drift() -> Input {

@@ -6,11 +6,11 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use netlink_packet_route::AddressFamily;
 use netlink_packet_route::route::{
     RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute};
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::{RouteMessageBuilder, RuleAddRequest};
 use rustix::io::Errno;
 
