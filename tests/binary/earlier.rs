@@ -86,7 +86,7 @@ fn every_command_and_option_remains_and_no_new_argument_is_required() {
         assert!(more.is_empty(), "{command} demands {more:?}");
         commands += 1;
     }
-    assert_eq!(commands, 12);
+    assert_eq!(commands, 39);
 }
 
 #[test]
