@@ -133,7 +133,7 @@ fn an_unproven_permission_is_reported_and_does_not_block_a_switchover() {
         status["preflight"]["unproven"].to_string().contains("cannot test a permission")
     });
     let status = cluster.ask(1, &["status", "--json"]).json();
-    assert_eq!(status["preflight"]["unproven"], json!(["4711: there is no dry run"]));
+    assert!(!status.to_string().contains("no dry run"), "a program's output is public: {status}");
     let page = cluster.ask(1, &["status"]).stdout;
     assert!(page.contains("unproven") && !page.contains("permitted"), "{page}");
 

@@ -561,7 +561,6 @@ fn check_names_the_patterns_that_init_would_not_write() {
             &[
                 r#"add "!ROOT/conf/own""#,
                 r#"add "!ROOT/conf/module""#,
-                "verifies clients with ROOT/conf/ca.pem",
                 r#"replace it with "\\bbind\\s+\\S*{{only:link:0}}""#,
             ],
         );

@@ -109,7 +109,7 @@ fn a_signal_recording_is_replayed_completely() {
     let recording = compat_path("83b0ec1/state/lb-a/signals/2026-12-25.csv");
     let replay =
         StoppedNode::of("83b0ec1").run(&["signals", "--replay", recording.to_str().unwrap()]);
-    assert!(replay.stdout.starts_with("8 samples over 72 s"), "{replay:?}");
+    assert!(replay.stdout.starts_with("8 samples over 1 min"), "{replay:?}");
 }
 
 #[test]

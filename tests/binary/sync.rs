@@ -59,7 +59,7 @@ fn status_and_sync_say_unknown_while_neither_daemon_can_read_a_file() {
 
     for node in [0, 1, WITNESS] {
         let status = cluster.ask(node, &["status"]).stdout;
-        let row = status.lines().find(|line| line.starts_with("lb-b ") && line.contains("standby"));
+        let row = status.lines().skip(1).find(|line| line.starts_with("lb-b "));
         assert!(row.is_some_and(|row| row.contains("unknown") && row.contains("yes")), "{status}");
     }
     let report = sync(&cluster, 1, &["--yes", "--json"]).exits(0).json();

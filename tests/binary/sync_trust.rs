@@ -166,10 +166,13 @@ fn serve(socket: PathBuf, master: &Arc<Mutex<Master>>) -> tokio::runtime::Runtim
     let status = move || {
         let peer = json!({
             "name": "lb-a", "role": "balancer", "links": [], "own_failure": for_status.lock().unwrap().own_failure,
+            "weakened": false, "alarms": [],
         });
         std::future::ready(Json(json!({
             "cluster": "test", "node": "lb-b", "version": "-", "standing": "quarantined", "digest": "-",
-            "groups": [], "peers": [peer], "checks": [], "alarms": [], "preflight": {"ok": true, "problems": []},
+            "groups": [], "peers": [peer], "checks": [], "alarms": [], "links": [], "boot": "", "muted_ms": 0, "cloud": "",
+            "preflight": {"ok": true, "problems": [], "unproven": [], "warnings": []}, "reboot_warnings": [],
+            "pending": [], "remarks": [], "site_warnings": [], "bridges": [], "drains": [],
         })))
     };
     let (for_sync, for_reload) = (Arc::clone(master), Arc::clone(master));

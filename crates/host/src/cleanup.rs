@@ -372,7 +372,7 @@ addresses = [{ kind = "announced", ip = "10.0.1.60" }]
             config.state.directory = state.path().to_owned();
 
             drop(serve(&[IpAddr::from([10, 0, 1, 60])]).await);
-            veth_pair(BRIDGE_TUNNEL, "peer1");
+            ip(&format!("link add {BRIDGE_TUNNEL} type vxlan id 7602 dstport 7601"));
             let serving = [("192.168.9.1", "lo"), ("10.0.1.20", "eth0"), ("10.0.1.50", "eth0")];
             let bridged = [("10.0.1.50", BRIDGE_TUNNEL), ("10.0.1.51", BRIDGE_TUNNEL)];
             for (address, interface) in serving.into_iter().chain(bridged) {

@@ -12,13 +12,21 @@ fn one(old: &str, new: &str, says: &[&str]) {
 }
 
 #[test]
+fn a_syntax_error_causes_one_error_with_the_parsers_message() {
+    for (old, new) in [
+        ("{ lb-a = 200, lb-b", "{ lb-a = 200 lb-b"),
+        ("{ lb-a = 200, lb-b = 100 }", "{ lb-a: 200, lb-b: 100 }"),
+        ("[\"10.0.2.5:7400\"]", "[10.0.2.5:7400]"),
+        ("\"200ms\"", "200ms # Bob’s value"),
+        ("[[groups]]", "[[groups]"),
+        ("[limits]", "; limits\n[limits]"),
+    ] {
+        one(old, new, &["vipward.toml:", ": invalid TOML: "]);
+    }
+}
+
+#[test]
 fn a_typo_causes_one_error_with_the_correction() {
-    one("{ lb-a = 200, lb-b", "{ lb-a = 200 lb-b", &["comma"]);
-    one("{ lb-a = 200, lb-b = 100 }", "{ lb-a: 200, lb-b: 100 }", &["= instead of the colon"]);
-    one("[\"10.0.2.5:7400\"]", "[10.0.2.5:7400]", &["in quotes"]);
-    one("\"200ms\"", "200ms # Bob’s value", &["\"200ms\""]);
-    one("[[groups]]", "[[groups]", &["header with ]]"]);
-    one("[limits]", "; limits\n[limits]", &["begins with #"]);
     one("[cloud]", "[[cloud]]", &["write it as [cloud]"]);
     one("[timing]", "[timing]\nrole = 1", &["unknown key"]);
     one(

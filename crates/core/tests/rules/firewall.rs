@@ -1,4 +1,4 @@
-//! Firewalls and proxies that refuse connections to a running daemon (rule: crash evidence, rule: refuted crash).
+//! Firewalls and proxies that refuse connections to a running daemon (rule: crash evidence) (rule: refuted crash).
 
 use vipward_core::*;
 

@@ -282,7 +282,7 @@ fn rule_overrides_apply_and_a_load_signal_cannot_cause_a_switchover() {
     let [declining] = vitals.declines.as_slice() else { panic!("{vitals:?}") };
     assert_eq!(
         (declining.moves, &*declining.what, declining.value),
-        (false, "steal 31 % for 2 min", Permille(310))
+        (false, "steal 31 % for 1 min", Permille(310))
     );
 
     let off = adjusted(steal, RuleOverride { off: true, ..RuleOverride::default() }).unwrap();

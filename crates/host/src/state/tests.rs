@@ -481,7 +481,7 @@ async fn the_arbiter_binding_survives_a_restart() {
 
 #[test]
 fn state_files_of_every_release_reach_the_core_completely() {
-    let nodes = ["lb-a", "lb-b", "witness"].map(str::to_owned);
+    let nodes = ["lb-a", "lb-b", "witness", "pair-a", "pair-b"].map(str::to_owned);
     let directories =
         RELEASES.iter().flat_map(|release| compat_entries(&format!("{release}/state")));
     let paths: Vec<_> =
