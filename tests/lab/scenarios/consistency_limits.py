@@ -15,6 +15,7 @@ from scenarios import scenario
 from scenarios.consistency import (
     AWAY_SECONDS, GATE, NEW, OLD, alarm, becomes, cleared, died_and_replaced, leads_with_its_files, nothing_lost, stations, went_through_probation,
 )  # fmt: skip
+from scenarios.consistency_repair import start_unencrypted
 from topology import nft
 
 MANY, BYTES = 10_000, 16 << 10
@@ -206,7 +207,7 @@ def lied_to(lab):
     said = {}
     with Lies(lab, absent, leader) as lies:
         lies.tell("false")
-        absent.start()
+        start_unencrypted(absent)
         becomes(absent, "quarantined")
         wait_until("it tries to repair itself", lambda: absent.journal("pull-finished", since=back))
         memory, most = absent.rss_mib(), 0

@@ -56,7 +56,7 @@ class Sniffed:
 
 
 def start_unencrypted(node):
-    """Starts the daemon with protocol 1.1, whose file transfers the sniffer can read."""
+    """Starts the daemon with protocol 1.1, whose file transfers the sniffer and the liar can read."""
     node.daemon.command = [*node.daemon.command[:6], "--protocol", "1.1"]
     node.start()
 
