@@ -169,7 +169,8 @@ fn notifications(metrics: &str) -> (u64, u64) {
 
 /// Returns the names of the cluster's active alerts.
 pub(super) async fn active(manager: &str, cluster: &str) -> Result<Vec<String>, String> {
-    let (alerts, _) = ask(manager, cluster).await?;
+    let asked = ask(manager, cluster).await;
+    let (alerts, _) = asked.map_err(|problem| format!("{}: {problem}", public_url(manager)))?;
     Ok(alerts.into_iter().filter(|alert| alert.state == "active").map(|alert| alert.name).collect())
 }
 
@@ -197,6 +198,13 @@ mod tests {
         let metrics = "alertmanager_notifications_total{integration=\"webhook\"} 3\nalertmanager_notifications_total{integration=\"email\"} 1\n\
                        alertmanager_notifications_failed_total{integration=\"webhook\",reason=\"other\"} 2\n";
         assert_eq!(notifications(metrics), (4, 2));
+    }
+
+    #[tokio::test]
+    async fn an_error_does_not_quote_the_urls_query() {
+        let url = format!("http://{}/alerts", vipward_test_support::reserve_port());
+        let problem = active(&format!("{url}?token=s3cr3t"), "web").await.unwrap_err();
+        assert!(problem.starts_with(&url) && !problem.contains("s3cr3t"), "{problem}");
     }
 
     #[tokio::test]

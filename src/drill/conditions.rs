@@ -89,7 +89,7 @@ pub(super) async fn of_this_machine(
             match active {
                 Ok(active) if active.is_empty() => Ok("no alert is active".into()),
                 Ok(active) => Err(format!("active alerts: {}", active.join(", "))),
-                Err(problem) => Err(format!("cannot query {manager}: {problem}")),
+                Err(problem) => Err(format!("cannot query {problem}")),
             },
         ));
     }
