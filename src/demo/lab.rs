@@ -290,7 +290,7 @@ pub(super) fn create_directory(settings: &LabSettings) -> anyhow::Result<TempDir
         .context("cannot create a temporary directory")?;
 
     let keys = Keys::generate().context("cannot generate random numbers")?;
-    write_private(&directory.path().join("cluster.key"), &keys)?;
+    write_private(&directory.path().join("cluster.key"), &format!("{keys}\n"))?;
     write_compared(directory.path(), settings.compared_files)?;
     Ok(directory)
 }
