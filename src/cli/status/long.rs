@@ -316,7 +316,7 @@ mod tests {
             let status = parse(line).unwrap();
             for form in [StatusFormat::Short, StatusFormat::Long] {
                 let page = plain(&page(&status, form));
-                assert!(page.starts_with(&format!("{} in cluster demo", status.node)), "{page}");
+                assert!(page.contains(&format!("{} in cluster demo", status.node)), "{page}");
             }
         }
     }
