@@ -73,6 +73,22 @@ fn refusals_prove_crash_only_with_fin_of_same_process() {
 }
 
 #[test]
+fn crash_is_detected_immediately_after_firewall_has_been_removed() {
+    let mut rig = standby_of(config(B));
+    let tried_at = rig.now;
+    rig.input(Input::ConnectRefused { peer: A, link: LINK, tried_at });
+    for _ in 0..100 {
+        rig.pass(H);
+        rig.beat(A, Beat::master(TERM));
+    }
+
+    rig.input(Input::SilentConnectionClosed { peer: A, boot: boot(A, 1) });
+    let tried_at = rig.now;
+    let out = rig.input(Input::ConnectRefused { peer: A, link: LINK, tried_at });
+    assert_eq!(candidacy(&out).cause, Cause::MasterCrashed);
+}
+
+#[test]
 fn fin_without_refusals_proves_no_crash() {
     let mut rig = standby_of(config(B));
     let out = rig.input(Input::SilentConnectionClosed { peer: A, boot: boot(A, 1) });
