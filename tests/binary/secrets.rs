@@ -231,6 +231,8 @@ fn fail_a_check(observed: &mut Observed) {
     observed.cluster.wait_status(0, "reports the standby's check", is_reported);
     observed.read_ports();
 
+    let local = observed.cluster.ask(STANDBY, &["status", "--json"]).stdout;
+    assert!(local.contains("s3cr3t0checkoutput"), "{local}");
     observed.expect_in_log(STANDBY, &["checkoutput"]);
     observed.remove(STANDBY, "fail-check");
 }

@@ -321,8 +321,11 @@ impl AdminHandler {
     async fn answer(&self, ask: api::AdminRequest) {
         // Sending a reply fails only if the caller has stopped waiting, which is harmless.
         match ask {
-            api::AdminRequest::Status { reply } => {
-                if let Some(document) = self.document().await {
+            api::AdminRequest::Status { has_details, reply } => {
+                if let Some(mut document) = self.document().await {
+                    if has_details {
+                        self.add_details(&mut document);
+                    }
                     let _ = reply.send(document);
                 }
             }

@@ -2,6 +2,7 @@
 
 mod commands;
 mod departure;
+mod details;
 pub(super) mod drills;
 mod failback;
 pub(super) mod handler;

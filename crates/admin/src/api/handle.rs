@@ -38,6 +38,8 @@ const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum AdminRequest {
     /// Get the node's current status from the event loop.
     Status {
+        /// Whether the status may quote the output of commands, which can contain secrets.
+        has_details: bool,
         /// Receives the status.
         reply: oneshot::Sender<StatusDocument>,
     },
@@ -277,7 +279,12 @@ pub struct DaemonHandle {
 impl DaemonHandle {
     /// Returns the status, or `None` if the event loop does not reply.
     pub(super) async fn status(&self) -> Option<StatusDocument> {
-        self.ask(STATUS_TIMEOUT, |reply| AdminRequest::Status { reply }).await
+        self.ask(STATUS_TIMEOUT, |reply| AdminRequest::Status { has_details: false, reply }).await
+    }
+
+    /// Like [`Self::status`], with the output of commands. Only the admin socket may serve it.
+    pub(super) async fn detailed_status(&self) -> Option<StatusDocument> {
+        self.ask(STATUS_TIMEOUT, |reply| AdminRequest::Status { has_details: true, reply }).await
     }
 
     /// Runs an operator command and returns its result message.

@@ -97,7 +97,7 @@ pub fn public_routes(handle: DaemonHandle, hosts: AllowedHosts) -> Router {
 /// The routes of `admin.socket`. Anyone who can open the socket may use them, except that drills and syncs require root.
 pub fn operator_routes(handle: DaemonHandle) -> Router {
     let routes = Router::new()
-        .route("/v1/status", get(status))
+        .route("/v1/status", get(detailed_status))
         .route("/v1/switchover", post(switchover))
         .route("/v1/maintenance", post(maintenance))
         .route("/v1/admit", post(admit))
@@ -181,6 +181,13 @@ async fn readyz(State(shared): State<RouteState>) -> Response {
 
 async fn status(State(shared): State<RouteState>) -> Response {
     match shared.handle.status().await {
+        Some(status) => Json(status).into_response(),
+        None => unresponsive(),
+    }
+}
+
+async fn detailed_status(State(shared): State<RouteState>) -> Response {
+    match shared.handle.detailed_status().await {
         Some(status) => Json(status).into_response(),
         None => unresponsive(),
     }

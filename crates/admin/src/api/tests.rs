@@ -22,7 +22,7 @@ fn handle(status: Option<Status>) -> DaemonHandle {
         let mut unanswered = Vec::new();
         while let Some(ask) = asked.recv().await {
             match (ask, &status) {
-                (AdminRequest::Status { reply }, Some(status)) => {
+                (AdminRequest::Status { reply, .. }, Some(status)) => {
                     let _ = reply.send(document(status));
                 }
                 (AdminRequest::Command { order, by, reply }, _) => {
