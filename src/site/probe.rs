@@ -2,15 +2,17 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::{Config, Group, VipProbe};
+use vipward_core::site::{Doubt, Judgement, Purpose};
 use vipward_core::{CheckEffect, NodeId};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_host::probe::{Outcome, classify};
+use vipward_host::site::{Description, Observer, Report};
 use vipward_sys::http::HttpClient;
 use vipward_sys::terminal::printable;
 
@@ -32,7 +34,8 @@ pub(crate) enum Failure {
 /// A response that the probe accepts.
 pub(crate) struct Response {
     pub(crate) address: SocketAddr,
-    status: u16,
+    /// `None` if a redirect was followed.
+    status: Option<u16>,
 }
 
 /// Whether a probe or a comparative check requests this node's site.
@@ -89,11 +92,7 @@ pub(crate) async fn findings(config: &Config, me: NodeId) -> Vec<CheckFinding> {
     let (mut findings, warnings) =
         tokio::join!(join_all(tests), review_checks(config, me, listeners));
     let severity = FindingSeverity::Warning;
-    findings.extend(
-        warnings
-            .iter()
-            .map(|warning| CheckFinding { severity, message: warning.full().to_owned() }),
-    );
+    findings.extend(warnings.into_iter().map(|message| CheckFinding { severity, message }));
     findings
 }
 
@@ -112,26 +111,23 @@ pub(crate) async fn send(
         .sent_to(address)
         .ok_or_else(|| Failure::Untested(format!("a URL cannot contain {address}")))?;
 
-    let client = HttpClient::new(target);
-    let mut response = timeout(probe.timeout, client.get_status(&[])).await;
+    let description = Description::Fixed(Some(Arc::new(balancer.clone())));
+    let observer = Observer::new(target, Purpose::Site, Some(address), description);
+    let Report { judgement, response, .. } = observer.observe(probe.timeout, probe.timeout).await;
 
-    // This node may have exceeded a limit that real clients do not.
-    let may_be_limited = !matches!(response, Ok(Ok(_)))
-        && balancer.listeners_at(address).any(|listener| listener.frontend.has_limits());
-    if may_be_limited
-        && let served @ Ok(Ok(_)) =
-            timeout(probe.timeout, client.with_new_source().get_status(&[])).await
-    {
-        response = served;
-    }
-
-    match response {
-        Ok(Ok(status)) => Ok(Response { address, status }),
-        Ok(Err(error)) if matches!(classify(&error), Outcome::NotSent(_)) => {
+    let is_unsent = matches!(classify(&response), Outcome::NotSent(_));
+    match response.result {
+        Ok(answer) => {
+            let status = Some(answer.status.code).filter(|_| !response.is_redirected);
+            Ok(Response { address, status })
+        }
+        Err(error) if is_unsent => {
             Err(Failure::Untested(printable(&format!("the request cannot be sent: {error}"))))
         }
-        Ok(Err(error)) => Err(Failure::Failed(address, printable(&error.to_string()))),
-        Err(_) => Err(Failure::Failed(address, format!("no response within {:?}", probe.timeout))),
+        Err(error) if judgement == Judgement::Unknown(Doubt::Limited) => {
+            Err(Failure::Untested(printable(&format!("a limit may have rejected it: {error}"))))
+        }
+        Err(error) => Err(Failure::Failed(address, printable(&error.to_string()))),
     }
 }
 
@@ -141,13 +137,13 @@ async fn compare_with_vip(
     Response { address, status }: Response,
 ) -> Result<SocketAddr, Failure> {
     let client = HttpClient::new(probe.target.clone());
-    if CLIENT_ERRORS.contains(&status)
-        && let Ok(Ok(expected)) = timeout(probe.timeout, client.get_status(&[])).await
-        && !CLIENT_ERRORS.contains(&expected)
+    if let Some(status) = status.filter(|status| CLIENT_ERRORS.contains(status))
+        && let Ok(answer) = vipward_host::site::send(&client, probe.timeout).await.result
+        && !CLIENT_ERRORS.contains(&answer.status.code)
     {
         return Err(Failure::Failed(
             address,
-            format!("status {status}, but the VIP responds with {expected}"),
+            format!("status {status}, but the VIP responds with {}", answer.status.code),
         ));
     }
     Ok(address)

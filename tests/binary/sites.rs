@@ -292,16 +292,21 @@ fn detection_is_slowed_only_if_every_port_is_bridged() {
 fn a_listener_that_cannot_be_checked_safely_gets_no_fatal_request() {
     on_node(|node| {
         let counter = "bind :80\n stick-table type ip size 1k store http_err_rate(1m)\n tcp-request connection track-sc0 src";
-        for (frontend, reason) in [
-            ("bind :3306\n mode tcp", "passes every connection to a backend"),
-            (counter, "limits for each client"),
-            ("bind 10.0.1.60:80", "10.0.1.60:80 on every node"),
+        for (frontend, reason, has_handshake) in [
+            ("bind :3306\n mode tcp", "passes every connection to a backend", true),
+            (counter, "limits for each client", true),
+            ("bind 10.0.1.60:80", "10.0.1.60:80 on every node", false),
         ] {
             let site = format!("frontend web\n {frontend}\n http-request return\n");
             node.start_haproxy(&site);
             let (output, file) = node.init(LAN);
             node.assert_has(&output, &[reason]);
-            assert_eq!(file.matches("fatal = true").count(), 1, "{file}");
+            assert_eq!(file.contains("\ntcp = "), has_handshake, "{file}");
+            assert_eq!(
+                file.matches("fatal = true").count(),
+                1 + usize::from(has_handshake),
+                "{file}"
+            );
 
             let (printed, _) =
                 output.split_once("to HAProxy:\n").unwrap().1.split_once("and reload").unwrap();

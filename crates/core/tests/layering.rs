@@ -6,7 +6,8 @@ use std::fs;
 use std::path::Path;
 
 /// The core's top-level modules, lowest layer first. Each may use those listed before it.
-const MODULES: [&str; 6] = ["protocol", "bridge", "cluster", "addresses", "election", "node"];
+const MODULES: [&str; 7] =
+    ["protocol", "site", "bridge", "cluster", "addresses", "election", "node"];
 
 /// The module that each `crate::` path in `source` names. Comments are ignored.
 fn used(source: &str) -> impl Iterator<Item = &str> {

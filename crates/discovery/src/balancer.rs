@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
 
 use vipward_manifest::Locator;
 use vipward_sys::main_process::MainProcess;
@@ -71,10 +70,8 @@ impl Balancer {
             Vec::new()
         });
 
-        let redirect_targets = Arc::new(reader.redirect_targets);
         let template_servers = sockets::https_servers(&reader.declared_in_templates);
         for listener in &mut listeners {
-            listener.frontend.redirect_targets = Arc::clone(&redirect_targets);
             if listener.frontend.protocol == Protocol::Unknown
                 && listener.address.port() == HTTPS_PORT
             {

@@ -71,8 +71,6 @@ pub struct Frontend {
     pub has_backend: bool,
     /// Whether HAProxy answers any requests from a cache.
     pub has_cache: bool,
-    /// How the URLs or paths begin to which any rule of the load balancer redirects.
-    pub redirect_targets: Arc<BTreeSet<String>>,
     /// Whether HAProxy has no backend for a request that matches no rule, and responds with status 503.
     pub lacks_default_backend: bool,
     /// HAProxy's `maxconn`, if this frontend can be full while others still accept connections.
@@ -129,7 +127,7 @@ impl Frontend {
     /// Whether `site`, or the default server, passes a request for `/` to a backend.
     #[must_use]
     pub fn forwards(&self, site: Option<&Site>) -> bool {
-        self.route(site, "/") != Route::Local
+        !matches!(self.route(site, "/"), Route::Local | Route::Redirect)
     }
 
     /// Whether any server passes a request for `/` to a backend.

@@ -32,7 +32,6 @@ pub(crate) struct Reader {
     pub(crate) has_master: bool,
     pub(crate) has_unresolved_address: bool,
     pub(crate) limited_backend_ports: BTreeSet<u16>,
-    pub(crate) redirect_targets: BTreeSet<String>,
     pub(crate) unknown: Vec<String>,
     files_read: usize,
     bytes_read: usize,
@@ -41,14 +40,6 @@ pub(crate) struct Reader {
 impl Reader {
     pub(crate) fn new(view: View) -> Self {
         Self { view, ..Self::default() }
-    }
-
-    /// Records the destination of a redirect, up to its first variable or its query.
-    pub(crate) fn add_redirect(&mut self, target: &str) {
-        let start = target.split(['$', '%', '?']).next().unwrap_or_default();
-        if !["", "/", "http://", "https://"].contains(&start) {
-            self.redirect_targets.insert(start.to_owned());
-        }
     }
 
     /// Records a parsed file, and returns its text.

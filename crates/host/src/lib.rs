@@ -18,6 +18,7 @@ pub mod prevention;
 pub mod probe;
 mod resets;
 pub mod seamless;
+pub mod site;
 pub mod state;
 pub mod webhooks;
 

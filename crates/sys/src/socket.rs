@@ -1,8 +1,9 @@
-//! TCP socket setup: listening before an address is assigned, connecting, and limiting the segment size.
+//! TCP socket setup: listening before an address is assigned, connecting, testing a port, and limiting the segment size.
 
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, OwnedFd};
+use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::net::sockopt::{set_ip_freebind, set_ipv6_freebind};
@@ -52,6 +53,17 @@ pub async fn connect(socket: TcpSocket, remote: SocketAddr) -> io::Result<TcpStr
         }
         Err(error) => Err(error),
     }
+}
+
+/// Tests whether `remote` accepts connections, without the server's program ever seeing one. With quick ACKs disabled,
+/// Linux delays the handshake's last packet, and the reset overtakes it. The caller applies the timeout.
+pub async fn knock(remote: SocketAddr) -> io::Result<()> {
+    let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let options = SockRef::from(&socket);
+    options.set_tcp_quickack(false)?;
+    options.set_linger(Some(Duration::ZERO))?;
+
+    socket.connect(remote).await.map(drop)
 }
 
 fn queue_icmp_errors(socket: &OwnedFd, remote: SocketAddr, enabled: bool) -> nix::Result<()> {

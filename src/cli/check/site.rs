@@ -36,8 +36,7 @@ pub(super) async fn check(
     if let Some(balancer) = balancer {
         findings.good(format_args!("load balancer: {}", fit::headline(balancer)));
         warnings.extend(fit::incomplete(balancer));
-        let of_checks = fit::review_checks(config, me, &balancer.listeners).await;
-        warnings.extend(of_checks.iter().map(|warning| warning.full().to_owned()));
+        warnings.extend(fit::review_checks(config, me, &balancer.listeners).await);
         for gap in site::gaps(config, me, balancer) {
             let list = if gap.kind == GapKind::Ineffective { &mut errors } else { &mut warnings };
             list.push(gap.message);

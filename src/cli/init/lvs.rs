@@ -13,7 +13,6 @@ use vipward_sys::quoting::toml_string as quoted;
 use super::plan::Plan;
 use super::service::Service;
 use crate::blocking::block_on;
-use crate::site::fit::LOGIN_PORTS;
 use crate::site::return_routes;
 
 const HTTP_PORT: u16 = 80;
@@ -91,7 +90,7 @@ fn service_table(plan: &Plan, ip: Option<IpAddr>, port: u16) -> String {
     // Without `--health-url`, only the servers that have answered get the HTTP check.
     let http_servers = &plan.service.http_servers;
     let http_check = http_check(plan, port);
-    lines.push(checks(http_check.as_deref(), port));
+    lines.push(checks(http_check.as_deref()));
     if http_check.is_some() {
         lines.push("# A slow server keeps its connections.\non_down = \"quiesce\"".to_owned());
     }
@@ -100,18 +99,16 @@ fn service_table(plan: &Plan, ip: Option<IpAddr>, port: u16) -> String {
     for server in &plan.real_servers {
         let is_exception =
             http_check.is_some() && plan.health_url.is_none() && !http_servers.contains(server);
-        let own_checks =
-            if is_exception { format!(", {}", checks(None, port)) } else { String::new() };
+        let own_checks = if is_exception { format!(", {}", checks(None)) } else { String::new() };
         lines.push(format!("  {{ address = {}{own_checks} }},", quoted(server)));
     }
     lines.join("\n") + "\n]"
 }
 
 /// The key `checks`. The HTTP check judges the whole server. The TCP check tests this port, and notices a dead server sooner.
-fn checks(http_check: Option<&str>, port: u16) -> String {
+fn checks(http_check: Option<&str>) -> String {
     match http_check {
         None => format!("checks = [{{ {TCP_CHECK} }}]"),
-        Some(http) if LOGIN_PORTS.contains(&port) => format!("checks = [{{ {http} }}]"),
         Some(http) => format!("checks = [{{ {http} }}, {{ {TCP_CHECK} }}]"),
     }
 }

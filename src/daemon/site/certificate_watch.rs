@@ -7,7 +7,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::Check;
-use vipward_core::{CertificateState, Timestamp};
+use vipward_core::Timestamp;
 use vipward_discovery::{Balancer, Listener};
 use vipward_manifest::Load;
 use vipward_sys::clock;
@@ -234,8 +234,7 @@ fn long_survey_warning(duration: Duration) -> Option<String> {
 /// The time until the next survey.
 fn interval(survey: &Survey, has_changed: bool) -> Duration {
     // Just after a reload, an old worker may have responded.
-    let is_unconfirmed =
-        has_changed && survey.results.values().any(|result| *result != CertificateState::Valid);
+    let is_unconfirmed = has_changed && survey.results.values().any(|result| result.is_bad());
     let is_overdue = !survey.expiring.is_empty() || !survey.expiring_with_check.is_empty();
 
     if is_overdue || is_unconfirmed || survey.has_silent_listener {

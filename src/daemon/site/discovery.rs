@@ -12,7 +12,6 @@ use vipward_config::Config;
 use vipward_core::{NodeId, RoleName};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::Load;
-use vipward_sys::redaction::Redacted;
 use vipward_sys::{clock, procfs};
 
 use crate::daemon::admin::handler::AdminHandler;
@@ -29,14 +28,12 @@ const UNRESOLVED_ADDRESS: &str = "the daemon cannot resolve a variable in a `bin
 #[derive(Default)]
 pub(crate) struct Warnings {
     examination: Vec<String>,
-    checks: Vec<Redacted>,
     pub(crate) certificates: Vec<String>,
 }
 
 impl Warnings {
     pub(crate) fn all(&self) -> Vec<String> {
-        let checks = self.checks.iter().map(ToString::to_string);
-        [self.examination.clone(), checks.collect(), self.certificates.clone()].concat()
+        [self.examination.clone(), self.certificates.clone()].concat()
     }
 }
 
@@ -84,13 +81,11 @@ pub(crate) async fn watch(
 
         warnings.extend(discover(&config, me, &handler).await);
         discovered.notify_one();
-        let checks = match handler.reasons.balancer() {
-            Some(balancer) => site::fit::review_checks(&config, me, &balancer.listeners).await,
-            None => Vec::new(),
-        };
+        if let Some(balancer) = handler.reasons.balancer() {
+            warnings.extend(site::fit::review_checks(&config, me, &balancer.listeners).await);
+        }
 
-        let mut published = handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner);
-        (published.examination, published.checks) = (warnings, checks);
+        handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).examination = warnings;
     }
 }
 

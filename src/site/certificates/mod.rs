@@ -21,7 +21,8 @@ use vipward_core::{CertificateState, Handshakes, NodeId};
 use vipward_discovery::{Balancer, Listener};
 use vipward_host::checks::{HandshakeTurns, TURN_INTERVAL, TurnTaker, expiry_warning};
 use vipward_sys::http::{
-    Certificate, HttpOptions, HttpTarget, Presented, ProxyProtocol, presented_certificate,
+    Certificate, HttpOptions, HttpTarget, Presented, ProxyProtocol, TrustStore,
+    presented_certificate,
 };
 
 pub(crate) use self::plan::listeners;
@@ -145,7 +146,8 @@ async fn examine(
     let is_complete = has_finished && !handshakes.iter().any(|handshake| handshake.was_rejected);
     survey.expired = is_complete.then(|| expired(&handshakes));
     survey.add_expiry(&handshakes, checked);
-    survey.add_results(&handshakes);
+    let trust = spawn_blocking(TrustStore::load).await.ok().flatten();
+    survey.add_results(&handshakes, trust.as_ref());
     survey.add_gaps(&handshakes, destinations, checked);
     survey
 }
@@ -182,7 +184,7 @@ async fn read_counted(handshakes: &mut [Handshake<'_>], local: &[IpAddr], turns:
 
 fn expired(handshakes: &[Handshake<'_>]) -> Vec<String> {
     let expired = handshakes.iter().filter(|handshake| {
-        handshake.is_listable && handshake.state() == Some(CertificateState::Expired)
+        handshake.is_listable && handshake.state(None) == Some(CertificateState::Expired)
     });
     expired.map(Handshake::label).collect()
 }
@@ -253,9 +255,9 @@ impl Survey {
     }
 
     /// Of several listeners with one port and name, the first counts.
-    fn add_results(&mut self, handshakes: &[Handshake<'_>]) {
+    fn add_results(&mut self, handshakes: &[Handshake<'_>], trust: Option<&TrustStore>) {
         for handshake in handshakes {
-            let Some(state) = handshake.state() else { continue };
+            let Some(state) = handshake.state(trust) else { continue };
             let is_irrelevant =
                 state == CertificateState::Wrong && coverage::is_wrong_guess(handshake, handshakes);
 
@@ -307,7 +309,7 @@ impl<'a> Handshake<'a> {
         }
     }
 
-    fn state(&self) -> Option<CertificateState> {
+    fn state(&self, trust: Option<&TrustStore>) -> Option<CertificateState> {
         let certificate = match self.response.as_ref()? {
             Presented::Certificate(certificate) => certificate,
             Presented::UnknownName => return self.name.as_ref().map(|_| CertificateState::Wrong),
@@ -319,7 +321,11 @@ impl<'a> Handshake<'a> {
         } else if self.name.is_some() && !certificate.matches_name {
             CertificateState::Wrong
         } else {
-            CertificateState::Valid
+            match trust.map(|trust| trust.trusts(certificate)) {
+                Some(true) => CertificateState::Valid,
+                Some(false) => CertificateState::Untrusted,
+                None => CertificateState::Unverified,
+            }
         })
     }
 }

@@ -3,12 +3,14 @@
 //! The kernel accepts TCP connections for a frozen process, and an ordinary request would test the backends, which a
 //! failover cannot repair. The default check therefore sends a malformed request, which the load balancer rejects itself.
 
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr};
 
+use tokio::time::timeout;
 use vipward_discovery::{Balancer, HEALTH_LISTENER, Listener, Protocol, Proxy, Purpose};
 use vipward_sys::clock;
 use vipward_sys::http::HttpTarget;
 use vipward_sys::quoting::toml_string;
+use vipward_sys::socket::knock;
 
 use super::request::{Request, TIMEOUT};
 use super::{Subject, may_speak_http};
@@ -21,8 +23,6 @@ const REPORTING: &str = "weight = 1";
 const MAX_CERTIFICATE_CHECKS: usize = 8;
 /// The first port that is suggested for a health listener. SELinux lets both programs bind 10001 to 10010.
 const HEALTH_PORT: u16 = 10001;
-/// The usual ports of SSH and MySQL, whose servers block a host that keeps connecting without logging in.
-pub(crate) const LOGIN_PORTS: [u16; 4] = [22, 2222, 3306, 3307];
 
 /// One `[[checks]]` table.
 #[derive(Clone, Debug)]
@@ -121,13 +121,10 @@ impl Subject<'_> {
             self.health_listener()
         ));
 
-        // A connection detects a closed listener while a process lingers, but a TCP proxy passes it to a backend.
-        let is_tolerated = |it: &&Listener| !LOGIN_PORTS.contains(&it.address.port());
-        let harmless = self.services().filter(is_uncounted).filter(is_tolerated);
-        let address = harmless.filter(is_unlimited).find_map(Listener::loopback_address)?;
-        TcpStream::connect_timeout(&address, TIMEOUT)
-            .ok()
-            .map(|_| CheckTable::tcp(self.proxy, address))
+        // A handshake detects a closed listener while a process lingers. The load balancer never accepts it.
+        let address = self.services().filter(is_unlimited).find_map(Listener::loopback_address)?;
+        let handshake = block_on(async { timeout(TIMEOUT, knock(address)).await });
+        matches!(handshake, Ok(Ok(Ok(())))).then(|| CheckTable::tcp(self.proxy, address))
     }
 
     /// The check of the user's own URL. Fails if the load balancer rejects every form of the request.

@@ -6,7 +6,7 @@ use vipward_config::VipProbe;
 use vipward_sys::quoting::toml_string;
 
 use super::request::Request;
-use super::route::{Interception, interception};
+use super::route::is_cached;
 use super::{CheckTable, Probe, Subject};
 use crate::blocking::block_on;
 use crate::site::client_address;
@@ -51,29 +51,20 @@ impl Subject<'_> {
         }
     }
 
-    /// The probe's request on a loopback address, or the request to which the load balancer redirects it.
+    /// The probe's request on a loopback address.
     fn tested_request(&self, probe: &Probe) -> Result<Request, String> {
         let request = probe.request.sent_to(self.tested_address(probe)?);
-        let target =
-            request.and_then(|request| request.target(None)).ok_or("its URL is invalid")?;
+        let (target, request) = request
+            .as_ref()
+            .and_then(|request| request.target(None))
+            .zip(request)
+            .ok_or("its URL is invalid")?;
 
-        let remedy = "give `--probe` the URL of an uncached page that needs a backend";
-        match block_on(interception(&target, &self.listeners)).ok().flatten() {
-            None => Ok(Request::of(&target)),
-            Some(Interception::Cache) => Err(format!("the probed page is cached; {remedy}")),
-            Some(Interception::Redirect(None)) => {
-                Err(format!("the probed page is only a redirect; {remedy}"))
-            }
-            Some(Interception::Redirect(Some(destination))) => {
-                let mut redirected = probe.clone();
-                redirected.request = Request::of(&destination);
-                redirected.listener = self
-                    .services()
-                    .find(|listener| listener.address.port() == destination.port())
-                    .cloned();
-                self.tested_address(&redirected).map(|_| redirected.request)
-            }
+        if block_on(is_cached(&target, &self.listeners)).unwrap_or(false) {
+            let remedy = "give `--probe` the URL of an uncached page that needs a backend";
+            return Err(format!("the probed page is cached; {remedy}"));
         }
+        Ok(request)
     }
 
     /// The loopback address at which the probe's request gets the same response as a client's.

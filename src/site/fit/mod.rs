@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-pub(crate) use checks::{CheckTable, LOGIN_PORTS};
+pub(crate) use checks::CheckTable;
 pub(crate) use choice::{choose, second_program, trace_published_ports};
 pub(crate) use comparative::omitted_check_warning;
 pub(crate) use files::access_warning;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use vipward_discovery::{Listener, Protocol};
+use vipward_host::site::{RequestError, send};
 use vipward_sys::http::{
     HttpClient, HttpError, HttpOptions, HttpTarget, INVALID_LENGTH, ProxyProtocol, Trust,
 };
@@ -44,21 +45,6 @@ impl Request {
     pub(super) fn root(address: SocketAddr, tls: bool) -> Self {
         let scheme = if tls { "https" } else { "http" };
         Self { url: format!("{scheme}://{address}/"), insecure: tls, ..Self::default() }
-    }
-
-    /// The parts of `target` that `init` can write.
-    pub(super) fn of(target: &HttpTarget) -> Self {
-        let HttpOptions { host, trust, proxy_protocol, status, .. } = target.options();
-        let ranges = status.chunk_by(|previous, next| previous + 1 == *next);
-
-        Self {
-            url: target.url().full().to_owned(),
-            host: host.as_ref().map(ToString::to_string),
-            insecure: *trust == Trust::Any,
-            proxy_protocol: proxy_protocol.is_some(),
-            is_malformed: false,
-            status: ranges.filter_map(|range| Some(*range.first()?..=*range.last()?)).collect(),
-        }
     }
 
     /// The request that nginx and HAProxy reject themselves, before they choose a backend.
@@ -132,12 +118,12 @@ impl Request {
         let target = self.target(text).and_then(|target| target.sent_to(address));
         let client = HttpClient::new(target.ok_or(Failure::Other("the URL is invalid".into()))?);
 
-        let sent = block_on(async { tokio::time::timeout(limit, client.get_status(&[])).await });
-        match sent.map_err(|error| Failure::Other(error.to_string()))? {
-            Ok(Ok(status)) => Ok(status),
-            Ok(Err(HttpError::Status(status))) => Err(Failure::Status(status)),
-            Ok(Err(error)) => Err(Failure::Other(error.to_string())),
-            Err(_) => Err(Failure::Timeout(limit)),
+        let sent = block_on(send(&client, limit));
+        match sent.map_err(|error| Failure::Other(error.to_string()))?.result {
+            Ok(answer) => Ok(answer.status.code),
+            Err(RequestError::Http(HttpError::Status(status))) => Err(Failure::Status(status)),
+            Err(RequestError::Timeout(limit)) => Err(Failure::Timeout(limit)),
+            Err(error) => Err(Failure::Other(error.to_string())),
         }
     }
 

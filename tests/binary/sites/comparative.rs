@@ -112,7 +112,7 @@ fn a_cached_page_gets_no_check_and_an_existing_check_gets_a_warning() {
 }
 
 #[test]
-fn a_new_redirect_is_reported_with_a_correction_that_works() {
+fn a_new_redirect_is_followed_to_the_backend() {
     let sites: [fn(&mut Node); 6] = [
         |node| {
             node.start_haproxy(&format!(
@@ -136,26 +136,53 @@ fn a_new_redirect_is_reported_with_a_correction_that_works() {
 
     on_node(|node| {
         let file = plain_site(node);
-        let request =
-            file.lines().find(|line| line.starts_with("http") && line.contains("200-499")).unwrap();
         for start in sites {
             start(node);
-            let warnings = node.check(&file).stderr;
-            node.assert_has(&warnings, &["web-site gets only a redirect", "`probe.http = "]);
+            assert_accepted(node, &file);
 
-            let correction = warnings.split('`').find(|part| part.starts_with("http =")).unwrap();
-            assert_accepted(node, &file.replace(request, correction));
-            assert_accepted(node, &node.init(&format!("{LAN} http://10.0.1.60/live")).1);
+            let lost_backend = "add table ip fault; add chain ip fault in { type filter hook input priority 0; }; \
+                                add rule ip fault in tcp dport 81 reject with tcp reset";
+            node.shell(&format!("nft '{lost_backend}'"));
+            node.assert_has(&node.check(&file).stderr, &["check web-site: fails: status 50"]);
+            node.shell("nft delete table ip fault");
         }
+    });
+}
 
-        node.check(&file).exits(0);
-        node.wait_for_status("only a redirect");
+#[test]
+fn a_redirect_loop_fails_unless_its_status_is_listed() {
+    on_node(|node| {
+        let file = plain_site(node);
+        node.start_nginx(&server(&[
+            "listen 80; return 301 https://$host$request_uri;",
+            TLS,
+            PROXY,
+        ]));
 
-        let _daemon = node.start_daemon();
-        node.wait_for_check(None);
-        let waited = node.run("wait --timeout 0s --json --socket ROOT/socket");
-        node.assert_has(&waited.stderr, &["note: check web-site gets only a redirect"]);
-        assert!(!waited.stdout.contains("redirect"), "{}", waited.stdout);
+        node.assert_has(
+            &node.check(&file).stderr,
+            &["check web-site: fails: the redirects form a loop"],
+        );
+        assert_accepted(node, &file.replace("\"200-499\"", "\"200-499\", 301"));
+    });
+}
+
+#[test]
+fn a_redirect_is_not_followed_to_a_different_site_or_to_a_server_that_may_reset_a_get() {
+    on_node(|node| {
+        let file = plain_site(node);
+        for (destination, route) in [
+            ("https://elsewhere.example/", "proxy_pass http://127.0.0.1:1;"),
+            ("https://shop.example/", "grpc_pass 127.0.0.1:1;"),
+            (
+                "https://shop.example/",
+                "proxy_pass http://127.0.0.1:1; proxy_set_header Upgrade $http_upgrade;",
+            ),
+        ] {
+            let redirect = server(&[&format!("listen 80; return 301 {destination};")]);
+            node.start_nginx(&(redirect + &server(&[TLS, &format!("location / {{ {route} }}")])));
+            assert_accepted(node, &file);
+        }
     });
 }
 

@@ -49,7 +49,7 @@ impl Certificates {
         }
 
         let mut bad = Vec::from_iter(results.clone());
-        bad.retain(|(_, state)| *state != CertificateState::Valid);
+        bad.retain(|(_, state)| state.is_bad());
         bad.sort_by_key(|(name, state)| {
             (self.handshakes.get(name) == Some(state), Reverse(*state))
         });
@@ -91,7 +91,7 @@ impl Shared {
         let names = if on_node.len() < on_other.len() { on_node } else { on_other }.keys();
         let worse = names.filter_map(|name| {
             let state = on_node.get(name)?;
-            (on_other.get(name)? < state).then(|| (Arc::clone(name), *state))
+            state.is_worse_than(*on_other.get(name)?).then(|| (Arc::clone(name), *state))
         });
         worse.collect()
     }
@@ -112,7 +112,7 @@ impl Shared {
 
         let is_mutual = !self.names_missing_on(other, node).is_empty();
         let mut worse = self.worse_results(node, other).into_iter();
-        worse.find(|(_, state)| *state == CertificateState::Expired || !is_mutual)
+        worse.find(|(_, state)| *state != CertificateState::Wrong || !is_mutual)
     }
 
     fn certificate_expired_only_on(&self, node: NodeId, other: NodeId) -> Option<Arc<str>> {

@@ -62,10 +62,10 @@ impl Check {
 
     /// The check's name, followed by the reason for its failure.
     fn describe(&self, config: &CheckConfig) -> String {
-        match &self.reason {
-            Some(reason) => format!("{} ({reason})", config.name),
-            None if self.runs.fails_with_not_found() => format!("{} (status 404)", config.name),
-            None => config.name.clone(),
+        match (self.runs.worse_status(), &self.reason) {
+            (Some(status), _) => format!("{} (status {status})", config.name),
+            (None, Some(reason)) => format!("{} ({reason})", config.name),
+            (None, None) => config.name.clone(),
         }
     }
 

@@ -40,12 +40,14 @@ pub(crate) struct Runs {
     failures_began: Option<Timestamp>,
     /// The start of the first failed run since this node last recovered, and the end of the latest.
     episode: Option<(Timestamp, Timestamp)>,
-    /// Whether the latest failure may have been a maintenance page.
+    /// Whether the latest failure may have been deliberate.
     pub(crate) is_unavailable: bool,
     /// The status of the last run, if the check accepts it.
     pub(crate) status: Option<AcceptedStatus>,
     /// When the first of the consecutive runs with 2xx or 3xx began.
     succeeded_since: Option<Timestamp>,
+    /// Whether no peer was better at some time during the consecutive runs that needed a comparison.
+    pub(crate) has_shared_error: bool,
 }
 
 impl Runs {
@@ -69,10 +71,11 @@ impl Runs {
         let is_recovered = self.failing_since.is_none()
             && self.episode.is_some_and(|(_, last)| now.since(last) >= RECOVERY_PERIOD);
 
-        if has_failed || outcome == RunOutcome::Queued {
+        if has_failed || matches!(outcome, RunOutcome::Queued | RunOutcome::Maintenance) {
             let first = self.episode.filter(|_| !is_recovered).map_or(began, |(first, _)| first);
             self.episode = Some((first, now));
-            self.is_unavailable = outcome == RunOutcome::Unavailable;
+            self.is_unavailable =
+                matches!(outcome, RunOutcome::Unavailable | RunOutcome::Maintenance);
         }
         if has_failed && self.failing_since.is_none() {
             self.failures_began = Some(began);
@@ -83,8 +86,7 @@ impl Runs {
 
     /// Records the status of a run that began at `began`, even if the run counts as a failure.
     pub(crate) fn record_status(&mut self, began: Timestamp, outcome: RunOutcome) {
-        self.status =
-            if let RunOutcome::Accepted { status, .. } = outcome { Some(status) } else { None };
+        self.status = if let RunOutcome::Accepted(status) = outcome { Some(status) } else { None };
 
         let has_succeeded = self.status.is_some_and(AcceptedStatus::is_success);
         self.succeeded_since = has_succeeded.then(|| self.succeeded_since.unwrap_or(began));
@@ -95,9 +97,9 @@ impl Runs {
         self.succeeded_since.filter(|_| self.load == Some(load)).map(|since| now.since(since))
     }
 
-    /// Whether the last run has failed only because a peer gets a better status than 404.
-    pub(crate) fn fails_with_not_found(&self) -> bool {
-        self.failing_since.is_some() && self.status.is_some()
+    /// The status of the last run, if it has failed only because a peer gets a better one.
+    pub(crate) fn worse_status(&self) -> Option<u16> {
+        self.failing_since.and(self.status).map(|status| status.code)
     }
 
     /// For how long every run has failed.

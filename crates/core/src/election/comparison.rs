@@ -3,8 +3,8 @@
 //! There is no separate election path: such a node counts as unhealthy, like one that can serve fewer VIPs
 //! (rule: ability).
 //!
-//! A check accepts 404, because a site can lose its home page. However, nginx also answers 404 for a lost backend if
-//! its error page is missing. A master's 404 therefore counts like a 503 while a peer in sync gets 2xx or 3xx.
+//! A check accepts 4xx, because a site can lose its home page or gain a login, and nginx's 503 is usually a maintenance
+//! page. These statuses therefore fail only while a peer gets 2xx or 3xx.
 //!
 //! Overload follows the VIPs, so for an hour after a move for this reason, a master only raises `not-serving`. All
 //! nodes repeat that deadline in their heartbeats, but none stores it. A failure that preceded the master's election is
@@ -113,10 +113,10 @@ impl Group {
             .unwrap_or_default()
     }
 
-    /// Whether a 404 of this check counts as a failure. It does on the master, and on a former master that has had no
-    /// other response since, so that the group does not fail back to it.
+    /// Whether a peer gets 2xx or 3xx in the check `id`, so that an error status on this node is a failure. A master is
+    /// not worse for keeping a page that all nodes had, and that a deployment has so far removed only from a standby.
     #[fault(NotFoundIgnored = false)]
-    pub(crate) fn counts_not_found(&self, shared: &Shared, id: CheckId) -> bool {
+    pub(crate) fn has_better_response(&self, shared: &Shared, id: CheckId) -> bool {
         let me = shared.config.me;
         let (Some(config), Some(check)) =
             (shared.config.checks.get(id.index()), shared.checks.get(id.index()))
@@ -124,17 +124,29 @@ impl Group {
             return false;
         };
 
-        let succeeds = |peer| {
+        let awaits_deployment = self.was_elected_last(me) && check.runs.has_shared_error;
+        self.standbys(shared, Some(me)).any(|peer| {
             let mut reports = self.comparison_of(shared, peer).checks.into_iter();
-            shared.run_same_configuration(me, peer)
-                && reports
-                    .any(|report| *report.name == *config.name && report.success_age.is_some())
-        };
-        (self.was_elected_last(me) || check.runs.fails_with_not_found())
-            && self.standbys(shared, Some(me)).any(succeeds)
+            reports.any(|report| *report.name == *config.name && report.success_age.is_some())
+                && (!awaits_deployment || shared.run_same_configuration(me, peer))
+        })
     }
 
-    /// The runs of `peer` that contradict the failure of `check`. Only a 2xx or 3xx contradicts a 404.
+    /// Whether this node fails with a status that may be deliberate, while a peer passes.
+    #[fault(DeliberateErrorIsSilent = false)]
+    pub(crate) fn refuses_clients_alone(&self, shared: &Shared) -> bool {
+        let me = shared.config.me;
+        let is_refusing = |(_, check): (_, &Check)| {
+            check.state == CheckState::Failing && check.runs.is_unavailable
+        };
+
+        self.comparative_checks(shared).any(is_refusing)
+            && self
+                .standbys(shared, Some(me))
+                .any(|peer| self.check_last_passed_only_on(shared, peer, me).is_some())
+    }
+
+    /// The runs of `peer` that contradict the failure of `check`. Only a 2xx or 3xx contradicts an accepted 4xx.
     #[fault(RandomNotFoundMoves: needs_success = false)]
     fn better_runs(
         &self,
@@ -146,7 +158,7 @@ impl Group {
         let mut reports = self.comparison_of(shared, peer).checks.into_iter();
         let report = reports.find(|report| *report.name == *name && report.is_passing)?;
 
-        let needs_success = check.runs.fails_with_not_found();
+        let needs_success = check.runs.worse_status().is_some();
         let mut passes = report.passes?;
         if needs_success {
             passes.has_clean_start &= report.success_age? == passes.first_age;

@@ -19,12 +19,12 @@ use crate::protocol::types::NodeId;
 pub(crate) enum Defect {
     /// The comparative check with this name is not passing.
     Check(Arc<str>),
-    /// The certificate with this name has expired, or is wrong.
+    /// The certificate with this name is worse than the other node's.
     Certificate(Arc<str>, CertificateState),
+    /// This file is missing from a directory of certificates.
+    CertificateFile(Arc<str>),
     /// The heartbeat link on a VIP's interface is down (rule: lost link).
     Link,
-    /// The comparative check with this name gets this 4xx status, which it accepts, instead of 2xx or 3xx.
-    Status(Arc<str>, u16),
     /// A weighted check is not passing, even if it only reports.
     WeightedCheck,
 }
@@ -37,8 +37,11 @@ impl fmt::Display for Defect {
             Self::Certificate(name, CertificateState::Wrong) => {
                 write!(formatter, "has a wrong certificate ({name})")
             }
+            Self::Certificate(name, CertificateState::Untrusted) => {
+                write!(formatter, "has an untrusted certificate ({name})")
+            }
+            Self::CertificateFile(path) => write!(formatter, "lacks the certificate {path}"),
             Self::Certificate(name, _) => write!(formatter, "has an expired certificate ({name})"),
-            Self::Status(name, code) => write!(formatter, "gets status {code} in check {name}"),
             Self::WeightedCheck => formatter.write_str("is not passing a weighted check"),
             Self::Link => formatter.write_str("reaches no peer through the VIP's interface"),
         }
@@ -59,27 +62,21 @@ impl Group {
             let (name, state) = shared.certificate_worse_on(standby, master)?;
             Some(Defect::Certificate(name, state))
         };
+        let file =
+            || shared.certificate_file_missing_on(standby, master).map(Defect::CertificateFile);
 
-        has_lost_link.then_some(Defect::Link).or_else(check).or_else(certificate)
+        has_lost_link.then_some(Defect::Link).or_else(check).or_else(certificate).or_else(file)
     }
 
-    /// A defect that the load balancer's files can cause. A 503 also counts if the nodes have different files. It may be
-    /// an intended maintenance page, so it moves no VIP, but it may also be a wrong backend.
+    /// A defect that the load balancer's files can cause.
     pub(crate) fn defect_of_change(
         &self,
         shared: &Shared,
         node: NodeId,
         other: NodeId,
     ) -> Option<Defect> {
-        let of_other = self.comparison_of(shared, other).checks;
-        let mut failing =
-            self.comparison_of(shared, node).checks.into_iter().filter(|report| report.is_failing);
-        let check = failing
-            .find(|report| of_other.iter().any(|same| same.name == report.name && same.is_passing));
-
-        let defect = || self.defect(shared, node, other).filter(|defect| *defect != Defect::Link);
-        let symptom = || self.symptom_of_change(shared, node, other);
-        check.map(|report| Defect::Check(report.name)).or_else(defect).or_else(symptom)
+        let defect = self.defect(shared, node, other).filter(|defect| *defect != Defect::Link);
+        defect.or_else(|| self.symptom_of_change(shared, node, other))
     }
 
     /// A result that is too weak to count against a node, unless the node has a change that `other` lacks.
@@ -92,19 +89,8 @@ impl Group {
     ) -> Option<Defect> {
         shared.side_changed_between(node, other).filter(|side| *side != ChangedSide::Master)?;
 
-        let of_other = self.comparison_of(shared, other).checks;
-        let status = self.comparison_of(shared, node).checks.into_iter().find_map(|report| {
-            let status = report.status.filter(|status| status.is_unexpected_error())?;
-            let succeeds =
-                |same: &CheckReport| same.name == report.name && same.success_age.is_some();
-            of_other
-                .iter()
-                .any(succeeds)
-                .then(|| Defect::Status(Arc::clone(&report.name), status.code))
-        });
-
         let is_weakened = shared.is_weakened(self.id, node) && !shared.is_weakened(self.id, other);
-        status.or(is_weakened.then_some(Defect::WeightedCheck))
+        is_weakened.then_some(Defect::WeightedCheck)
     }
 
     /// A comparative check that passes on `other`, but not on `node`.
@@ -120,11 +106,8 @@ impl Group {
             reports.iter().any(|report| report.name == *name && report.is_passing)
         };
 
-        let failing = self.comparison_of(shared, node).checks.into_iter().filter(|report| {
-            !report.is_passing
-                && (!report.is_unavailable || shared.run_same_configuration(node, other))
-        });
-        failing.map(|report| report.name).find(passes_on_other)
+        let reports = self.comparison_of(shared, node).checks.into_iter();
+        reports.filter(|report| !report.is_passing).map(|report| report.name).find(passes_on_other)
     }
 
     /// A comparative check whose last run with the loaded configuration has passed on `node`, but not on `other`.

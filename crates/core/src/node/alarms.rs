@@ -170,6 +170,8 @@ impl Node {
             let raises = affected == me && !shared.alarms.keys().any(pages);
             let delay = if raises { self.outage_alarm_delay(group, outage) } else { Duration::MAX };
             problems.not_serving = Some((self.verdict_message(group, now), delay));
+        } else if owner && group.refuses_clients_alone(shared) {
+            problems.not_serving = Some((self.verdict_message(group, now), OUTAGE_ALARM_DELAY));
         } else if owner
             && matches!(&finding, Finding::AtRisk { holder, risk: Risk::NoStandby, .. } if *holder == me)
         {

@@ -28,7 +28,6 @@ use vipward_faults::fault;
 
 use self::commands::PendingAdmission;
 pub use self::text::reload::CHANGES_ARBITER;
-use crate::cluster::certificate_files::CertificateList;
 use crate::cluster::commands::Forward;
 use crate::cluster::commands::ReplyTarget;
 use crate::cluster::health::{after_reload, brief};
@@ -177,9 +176,7 @@ impl Node {
             Input::HostFacts(facts) => self.shared.host_facts = facts,
             Input::DiscoveredInputs(inputs) => self.shared.record_inputs(inputs),
             Input::Handshakes(results) => self.shared.certificates.set_handshakes(now, &results),
-            Input::CertificateFiles(paths) => {
-                self.shared.certificates.files = CertificateList::new(paths)
-            }
+            Input::CertificateFiles(paths) => self.shared.certificates.files.replace(now, paths),
             Input::ProbeResult { group, outcome } => self.shared.record_probe(group, outcome),
             Input::CheckSuspicion { check, suspicion } => {
                 if let Some(check) = self.shared.checks.get_mut(check.index()) {
@@ -295,14 +292,20 @@ impl Node {
         took: Duration,
         out: &mut Vec<Output>,
     ) {
-        let is_failure = reported.may_hide_error()
-            && self.groups.iter().any(|group| group.counts_not_found(&self.shared, id));
-        let outcome = if is_failure { RunOutcome::Unavailable } else { reported };
+        let is_worse = reported.needs_comparison()
+            && self.groups.iter().any(|group| group.has_better_response(&self.shared, id));
+        let outcome = match (reported, is_worse) {
+            (RunOutcome::Accepted(_), true) => RunOutcome::Unavailable,
+            (RunOutcome::Maintenance, false) => RunOutcome::Inconclusive,
+            _ => reported,
+        };
 
         let (now, load) = (self.shared.now, self.shared.load());
         if let Some(check) = self.shared.checks.get_mut(id.index()) {
             check.runs.record(now, outcome, took, load);
             check.runs.record_status(now - took, reported);
+            check.runs.has_shared_error =
+                reported.needs_comparison() && (check.runs.has_shared_error || !is_worse);
         }
         self.on_check(now, id, outcome.has_passed() || outcome == RunOutcome::Inconclusive, out);
     }

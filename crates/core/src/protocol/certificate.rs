@@ -3,15 +3,31 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a client would find. A greater value is worse.
+/// What a client would find, the best result first.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum CertificateState {
-    /// The certificate has not expired, and matches the requested name, if there was one.
+    /// The certificate has not expired, matches the requested name if there was one, and has a trusted chain.
     Valid,
+    /// Like `Valid`, but the host has no trust store with which to verify the chain.
+    Unverified,
+    /// Like `Valid`, but the host does not trust the chain.
+    Untrusted,
     /// The load balancer has no certificate for the requested name.
     Wrong,
     /// The certificate has expired.
     Expired,
+}
+
+impl CertificateState {
+    /// Whether the certificate has a known problem.
+    #[must_use]
+    pub fn is_bad(self) -> bool {
+        self > Self::Unverified
+    }
+
+    pub(crate) fn is_worse_than(self, other: Self) -> bool {
+        self.is_bad() && self > other && (self, other) != (Self::Untrusted, Self::Unverified)
+    }
 }
 
 /// Results by server name and port, in a form that is the same on every node. An absent result is unknown.
@@ -24,4 +40,6 @@ pub struct CertificateFiles {
     pub sums: BTreeMap<u8, u32>,
     /// Some of the files that a peer lacks.
     pub unshared: Vec<Arc<str>>,
+    /// The hashes of the paths that the node has recently removed.
+    pub removed: Vec<u32>,
 }

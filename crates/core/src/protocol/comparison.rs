@@ -13,16 +13,13 @@ pub enum RunOutcome {
     /// The check has passed, and has no HTTP status.
     Passed,
     /// The load balancer has responded with a status that the check accepts.
-    Accepted {
-        /// The response's status.
-        status: AcceptedStatus,
-        /// Whether the load balancer's configuration passes the request to a backend.
-        is_backend_route: bool,
-    },
+    Accepted(AcceptedStatus),
     /// The load balancer returned an error, or did not respond.
     Failed,
-    /// The response may be an error or a maintenance page. It counts only against a peer with the same configuration.
+    /// The response may be an error or deliberate. It moves a VIP only to a peer with the same configuration.
     Unavailable,
+    /// The response is probably deliberate. The run fails only while a peer gets 2xx or 3xx, and never moves a VIP.
+    Maintenance,
     /// There was no timely response from a load balancer that queues requests. The run fails, but never counts against
     /// the node, because a move would take the queue's cause along.
     Queued,
@@ -32,13 +29,13 @@ pub enum RunOutcome {
 
 impl RunOutcome {
     pub(crate) fn has_passed(self) -> bool {
-        matches!(self, Self::Passed | Self::Accepted { .. })
+        matches!(self, Self::Passed | Self::Accepted(_))
     }
 
-    /// Whether the response is a 404 that may stand for a backend's failure, as when nginx lacks its error page.
-    pub(crate) fn may_hide_error(self) -> bool {
-        let not_found = AcceptedStatus { code: 404, is_listed: false };
-        self == Self::Accepted { status: not_found, is_backend_route: true }
+    /// Whether the run is a failure only in comparison with a peer that gets 2xx or 3xx.
+    pub(crate) fn needs_comparison(self) -> bool {
+        self == Self::Maintenance
+            || matches!(self, Self::Accepted(status) if status.is_unexpected_error())
     }
 }
 
@@ -62,7 +59,7 @@ pub struct CheckReport {
     pub is_passing: bool,
     /// Whether it is failing. A check without enough results is neither passing nor failing.
     pub is_failing: bool,
-    /// Whether its last failure was [`RunOutcome::Unavailable`].
+    /// Whether its last failure may have been deliberate.
     pub is_unavailable: bool,
     /// `None` unless the last run passed.
     pub passes: Option<Passes>,

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use vipward_core::CertificateState::{self, Expired, Valid, Wrong};
+use vipward_core::CertificateState::{self, Expired, Untrusted, Unverified, Valid, Wrong};
 use vipward_core::RunOutcome::{Failed, Inconclusive, Passed, Queued, Unavailable};
 use vipward_core::*;
 
@@ -261,7 +261,6 @@ fn maintenance_page_moves_nothing_whichever_node_gets_it_first() {
         site.steady(40, outcomes);
 
         assert_eq!(site.net.moves, [], "{outcomes:?}");
-        assert_eq!(verdict(&site.net, W).able[0].defect, None, "{outcomes:?}");
     }
 }
 
@@ -384,6 +383,11 @@ fn a_handshake_counts_only_against_a_better_result_for_the_same_name() {
         (Some(Valid), Some(Wrong), Some("lb-b has a wrong certificate (shop)")),
         (Some(Wrong), Some(Valid), Some("lb-a has a wrong certificate (shop)")),
         (Some(Wrong), Some(Expired), Some("lb-b has an expired certificate (shop)")),
+        (Some(Valid), Some(Untrusted), Some("lb-b has an untrusted certificate (shop)")),
+        (Some(Unverified), Some(Wrong), Some("lb-b has a wrong certificate (shop)")),
+        (Some(Untrusted), Some(Untrusted), None),
+        (Some(Unverified), Some(Untrusted), None),
+        (Some(Valid), Some(Unverified), None),
         (Some(Wrong), Some(Wrong), None),
         (Some(Valid), None, None),
         (None, Some(Wrong), None),

@@ -8,6 +8,7 @@ use crate::comparison::{Site, defective_standbys, fails_if};
 use crate::fixture::*;
 use crate::handover::switchover;
 use crate::rejoin_fixture::OTHER;
+use crate::site_evidence::status;
 use crate::takeover::verdict;
 
 fn accept_drift() -> Input {
@@ -61,13 +62,6 @@ fn accepting_drift_refuses_a_change_that_fails_or_answers_503() {
     }
 }
 
-fn status(code: u16) -> RunOutcome {
-    RunOutcome::Accepted {
-        status: AcceptedStatus { code, is_listed: false },
-        is_backend_route: false,
-    }
-}
-
 #[test]
 fn a_change_that_gets_4xx_is_neither_tried_nor_copied() {
     for (changed, outcomes) in [(B, [status(200), status(403)]), (A, [status(404), status(200)])] {
@@ -77,7 +71,7 @@ fn a_change_that_gets_4xx_is_neither_tried_nor_copied() {
 
         let advice = verdict(&site.net, W).remedy.concat();
         assert!(
-            advice.contains("undo the change") && advice.contains("gets status 40"),
+            advice.contains("undo the change") && advice.contains("is not passing check site"),
             "{advice}"
         );
         assert!(!advice.contains("vipward sync") && !advice.contains("finish"), "{advice}");

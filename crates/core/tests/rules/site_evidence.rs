@@ -9,11 +9,8 @@ use crate::network::Net;
 use crate::rejoin_fixture::OTHER;
 use crate::takeover::verdict;
 
-fn status(code: u16) -> RunOutcome {
-    RunOutcome::Accepted {
-        status: AcceptedStatus { code, is_listed: false },
-        is_backend_route: true,
-    }
+pub(crate) fn status(code: u16) -> RunOutcome {
+    RunOutcome::Accepted(AcceptedStatus { code, is_listed: false })
 }
 
 fn probe(net: &mut Net, node: NodeId, outcome: Option<ProbeOutcome>) {
@@ -40,61 +37,77 @@ fn serving_site(change: fn(&mut Config)) -> Site {
 }
 
 #[test]
-fn a_master_that_alone_answers_404_loses_the_group_and_gets_no_failback() {
-    let mut site = serving_site(|config| config.groups[0].preempt = true);
-    site.steady(6, [status(404), status(302)]);
-    assert_eq!(site.net.moves, [B]);
+fn a_master_that_alone_answers_4xx_loses_the_group_and_gets_no_failback() {
+    for code in [400, 403, 404] {
+        let mut site = serving_site(|config| config.groups[0].preempt = true);
+        site.steady(6, [status(code), status(302)]);
+        assert_eq!(site.net.moves, [B]);
 
-    site.steady(200, [status(404), status(200)]);
-    assert_eq!(site.net.moves, [B]);
-    site.steady(200, [status(200); 2]);
-    assert_eq!(site.net.moves, [B, A]);
-}
-
-#[test]
-fn any_other_client_error_on_one_node_is_only_a_warning() {
-    let local = RunOutcome::Accepted {
-        status: AcceptedStatus { code: 404, is_listed: false },
-        is_backend_route: false,
-    };
-    for (outcomes, expected) in [
-        ([status(403), status(200)], "status 403 on lb-a, but 200 on lb-b"),
-        ([local, status(200)], "status 404 on lb-a, but 200 on lb-b"),
-        ([status(200), status(404)], "status 404 on lb-b, but 200 on lb-a"),
-        ([status(404), status(401)], "status 404 on lb-a, but 401 on lb-b"),
-    ] {
-        let mut site = serving_site(|_| {});
-        site.steady(60, outcomes);
-
-        assert_eq!((site.net.moves.len(), verdict(&site.net, W).finding.level()), (0, Level::Ok));
-        assert!(warnings(&site.net).contains(expected), "{}", warnings(&site.net));
+        site.steady(200, [status(code), status(200)]);
+        assert_eq!(site.net.moves, [B]);
+        site.steady(200, [status(200); 2]);
+        assert_eq!(site.net.moves, [B, A]);
     }
 }
 
 #[test]
-fn a_404_moves_nothing_if_it_is_listed_or_the_standby_differs_or_reports_no_status() {
-    let listed = RunOutcome::Accepted {
-        status: AcceptedStatus { code: 404, is_listed: true },
-        is_backend_route: true,
-    };
-    for (outcomes, has_drifted) in [
-        ([listed, status(200)], false),
-        ([status(404), RunOutcome::Passed], false),
-        ([status(404), status(200)], true),
+fn a_standby_with_a_worse_status_is_at_risk_whatever_its_files() {
+    for outcome in [status(403), RunOutcome::Unavailable, RunOutcome::Maintenance] {
+        for has_drifted in [false, true] {
+            let mut site = serving_site(|_| {});
+            if has_drifted {
+                site.net.reload(B, OTHER);
+            }
+            site.steady(5, [status(200), outcome]);
+
+            let verdict = verdict(&site.net, W);
+            assert_eq!(verdict.finding.level(), Level::AtRisk, "{outcome:?}");
+            assert_eq!(verdict.able[0].defect.as_deref(), Some("is not passing check site"));
+        }
+    }
+}
+
+#[test]
+fn a_masters_status_that_may_be_deliberate_pages_instead_of_moving() {
+    for (outcome, has_drifted) in [
+        (status(403), true),
+        (RunOutcome::Unavailable, true),
+        (RunOutcome::Maintenance, true),
+        (RunOutcome::Maintenance, false),
     ] {
         let mut site = serving_site(|_| {});
         if has_drifted {
             site.net.reload(A, OTHER);
         }
-        site.steady(60, outcomes);
+        site.steady(60, [outcome, status(200)]);
+
+        assert_eq!((site.net.moves.len(), verdict(&site.net, W).finding.level()), (0, Level::Down));
+        assert!(site.net.alarms(A).contains(&AlarmName::NotServing(WEB)), "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_page_that_all_nodes_have_is_removed_from_the_standby_first_without_an_alarm() {
+    for page in [status(401), RunOutcome::Maintenance] {
+        let mut site = serving_site(|_| {});
+        site.steady(30, [page; 2]);
+        site.net.reload(B, OTHER);
+        site.steady(60, [page, status(200)]);
 
         assert_eq!((site.net.moves.len(), verdict(&site.net, W).finding.level()), (0, Level::Ok));
-        assert_eq!(
-            warnings(&site.net).is_empty(),
-            outcomes[0] == listed,
-            "{}",
-            warnings(&site.net)
-        );
+        assert!(!site.net.alarms(A).contains(&AlarmName::NotServing(WEB)), "{page:?}");
+    }
+}
+
+#[test]
+fn a_4xx_is_no_failure_if_it_is_listed_or_no_peer_gets_a_success() {
+    let listed = RunOutcome::Accepted(AcceptedStatus { code: 404, is_listed: true });
+    for outcomes in
+        [[listed, status(200)], [status(404), RunOutcome::Passed], [status(404), status(401)]]
+    {
+        let mut site = serving_site(|_| {});
+        site.steady(60, outcomes);
+        assert_eq!((site.net.moves.len(), verdict(&site.net, W).finding.level()), (0, Level::Ok));
     }
 }
 
@@ -127,7 +140,7 @@ fn a_request_that_every_node_is_denied_gets_one_warning_until_its_status_is_list
 
     let status = AcceptedStatus { code: 403, is_listed: true };
     probe(&mut site.net, W, Some(ProbeOutcome::Passed(status)));
-    site.steady(2, [RunOutcome::Accepted { status, is_backend_route: true }; 2]);
+    site.steady(2, [RunOutcome::Accepted(status); 2]);
     assert_eq!(warnings(&site.net), "");
 }
 
@@ -272,13 +285,29 @@ fn nodes_that_each_lack_a_name_of_the_other_get_only_a_warning_unless_one_has_ex
     assert_eq!(net.command_results, [Err(Refusal::Unhealthy(B))]);
 }
 
+fn files(count: u32) -> Input {
+    Input::CertificateFiles(
+        (0..count).map(|number| format!("/certs/{number}.pem").into()).collect(),
+    )
+}
+
 #[test]
-fn a_certificate_file_that_only_one_node_has_is_named() {
-    let files = |count| {
-        Input::CertificateFiles(
-            (0..count).map(|number| format!("/certs/{number}.pem").into()).collect(),
-        )
-    };
+fn a_certificate_file_may_be_added_or_retired_on_the_standby_first() {
+    for (count, level_after_an_hour) in [(4, Level::Ok), (2, Level::AtRisk)] {
+        let mut net = Net::settled();
+        net.input(A, files(3));
+        net.input(B, files(3));
+        net.input(B, files(count));
+        net.run(H * 3);
+        assert_eq!(verdict(&net, W).finding.level(), Level::Ok);
+
+        net.run(std::time::Duration::from_secs(3600));
+        assert_eq!(verdict(&net, W).finding.level(), level_after_an_hour);
+    }
+}
+
+#[test]
+fn a_certificate_file_that_the_standby_lacks_is_a_defect() {
     for count in [1, 30, 1_000] {
         let mut net = Net::settled();
         net.input(A, files(count + 1));
@@ -290,7 +319,7 @@ fn a_certificate_file_that_only_one_node_has_is_named() {
         let named =
             format!("lb-a has /certs/{count}.pem, which a different load balancer lacks; clients");
         assert!(warnings(&net).starts_with(&named), "{}", warnings(&net));
-        assert_eq!(verdict(&net, W).finding.level(), Level::Ok);
+        assert_eq!(verdict(&net, W).finding.level(), Level::AtRisk);
 
         net.input(B, files(count + 1));
         net.run(H * 3);

@@ -111,11 +111,6 @@ impl Parser {
                     self.environment.insert(name.to_owned(), value.to_owned());
                 }
                 ["master-worker", ..] => reader.has_master = true,
-                ["redirect", ref options @ ..] | ["http-request", "redirect", ref options @ ..] => {
-                    let mut destination =
-                        options.iter().skip_while(|word| !["location", "prefix"].contains(word));
-                    reader.add_redirect(destination.nth(1).unwrap_or(&""));
-                }
                 ["bind", address, ..] if address.contains('$') => {
                     reader.report(format!("cannot resolve the variable in `bind {address}`"));
                     reader.has_unresolved_address = true;

@@ -78,15 +78,6 @@ pub(super) fn log_file(prefix: &Path, destination: &str) -> Option<PathBuf> {
     (!is_special).then(|| resolve(prefix, destination))
 }
 
-fn redirect_target<'a>(directive: &str, arguments: &'a [String]) -> Option<&'a str> {
-    match (directive, arguments) {
-        ("return", [status, target]) if status.starts_with('3') => Some(target),
-        ("rewrite", [_, target, flag]) if flag == "redirect" || flag == "permanent" => Some(target),
-        ("rewrite", [_, target, ..]) if target.starts_with("http") => Some(target),
-        _ => None,
-    }
-}
-
 /// The port of an upstream `server`, if its connections are limited.
 fn limited_port(arguments: &[String]) -> Option<u16> {
     let (address, options) = arguments.split_first()?;
@@ -189,10 +180,6 @@ impl<'a> Parser<'a> {
     fn directive(&mut self, words: &[String]) {
         let [name, arguments @ ..] = words else { return };
         let first = arguments.first().map_or("", String::as_str);
-
-        if let Some(target) = redirect_target(name, arguments) {
-            self.reader.add_redirect(target);
-        }
 
         match name.as_str() {
             "include" => self.include(first),

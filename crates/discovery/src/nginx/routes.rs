@@ -13,12 +13,24 @@ const CACHING_MODULES: [&str; 4] = ["proxy", "fastcgi", "uwsgi", "scgi"];
 pub enum Route {
     /// The load balancer itself, with a file or a fixed response.
     Local,
+    /// The load balancer itself, with a redirect.
+    Redirect,
     /// A backend.
     Backend,
     /// The load balancer's cache, or a backend if the cache lacks the page.
     Cached,
     /// A gRPC server. It may reset any other request, which nginx counts as a failure of that server.
     Grpc,
+    /// A backend that receives the `Upgrade` header. A WebSocket server may reset other requests, like a gRPC server.
+    Upgrade,
+}
+
+impl Route {
+    /// Whether an ordinary request is known not to take a healthy server out of service.
+    #[must_use]
+    pub fn tolerates_get(self) -> bool {
+        !matches!(self, Self::Grpc | Self::Upgrade)
+    }
 }
 
 /// The locations of one server. Cheap to clone.
@@ -38,7 +50,10 @@ pub(super) struct Block {
     /// A location's modifier, such as `=`.
     modifier: String,
     pattern: String,
-    returns: bool,
+    /// The effect of a `return` directive.
+    returns: Option<Route>,
+    /// Whether the request headers that the block sets include `Upgrade`; `None` if it inherits them.
+    passes_upgrade: Option<bool>,
     /// The module that passes requests to a backend.
     module: Option<String>,
     /// The named location or the script to which `try_files` or `index` leads.
@@ -97,7 +112,15 @@ impl RouteReader {
 impl Block {
     pub(super) fn directive(&mut self, name: &str, arguments: &[String]) {
         match name.split_once('_').unwrap_or((name, "")) {
-            ("return", "") => self.returns = true,
+            ("return", "") => {
+                let is_redirect =
+                    arguments.first().is_some_and(|first| first.starts_with(['3', 'h', '$']));
+                self.returns = Some(if is_redirect { Route::Redirect } else { Route::Local });
+            }
+            ("proxy", "set_header") => {
+                *self.passes_upgrade.get_or_insert(false) |=
+                    arguments.first().is_some_and(|header| header.eq_ignore_ascii_case("upgrade"));
+            }
             ("try", "files") | ("index", "") => {
                 let handler =
                     arguments.iter().find(|word| word.starts_with('@') || word.contains(".php"));
@@ -130,7 +153,9 @@ impl Routes {
     #[must_use]
     pub fn of(&self, path: &str) -> Route {
         let mut blocks = self.enclosing_blocks(path.split('?').next().unwrap_or(path));
-        if blocks.first().is_some_and(|location| location.module.is_none() && !location.returns)
+        if blocks
+            .first()
+            .is_some_and(|location| location.module.is_none() && location.returns.is_none())
             && let Some(fallback) = blocks.iter().find_map(|block| block.fallback.as_deref())
         {
             let handler = fallback.split_inclusive(".php").next().unwrap_or(fallback);
@@ -138,9 +163,14 @@ impl Routes {
             blocks = self.enclosing_blocks(&format!("{separator}{handler}"));
         }
 
-        let returns = blocks.first().into_iter().chain(blocks.last()).any(|block| block.returns);
+        // The server's own `return` applies before a location is chosen.
+        if let Some(route) =
+            blocks.last().into_iter().chain(blocks.first()).find_map(|block| block.returns)
+        {
+            return route;
+        }
         let module = blocks.first().and_then(|location| location.module.as_ref());
-        let Some(module) = module.filter(|_| !returns) else { return Route::Local };
+        let Some(module) = module else { return Route::Local };
         if module == "grpc" {
             return Route::Grpc;
         }
@@ -148,7 +178,15 @@ impl Routes {
         blocks.push(&self.inherited);
         let has_cache = blocks.iter().find_map(|block| block.caches.get(module)) == Some(&true);
         let is_bypassed = blocks.iter().find_map(|block| block.bypasses_cache) == Some(true);
-        if has_cache && !is_bypassed { Route::Cached } else { Route::Backend }
+        let passes_upgrade = blocks.iter().find_map(|block| block.passes_upgrade) == Some(true);
+
+        if has_cache && !is_bypassed {
+            Route::Cached
+        } else if passes_upgrade && module == "proxy" {
+            Route::Upgrade
+        } else {
+            Route::Backend
+        }
     }
 
     pub(crate) fn has_backend(&self) -> bool {

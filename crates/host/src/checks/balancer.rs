@@ -18,12 +18,12 @@ use vipward_sys::http::HttpClient;
 use vipward_sys::tcp_table;
 
 use super::CheckError;
+use crate::site::{OBSERVATION_TIMEOUT, RequestError, send};
 
 /// An HAProxy that accepts no connections, and handles no event for this long, counts as frozen.
 const MAX_INACTIVITY: Duration = Duration::from_secs(5);
 /// An idle thread wakes at least once a minute. A blocked one keeps its connections, so HAProxy could stay full forever.
 const MAX_THREAD_INACTIVITY: Duration = Duration::from_secs(65);
-pub(super) const OBSERVATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reviews the results of one check.
 #[derive(Default)]
@@ -123,10 +123,10 @@ async fn request(
 ) -> Result<(), CheckError> {
     let Ok(target) = format!("http://{address}/").parse() else { return Ok(()) };
 
-    match timeout(limit, HttpClient::new(target).get()).await {
-        Err(_) => Err(CheckError::Unresponsive(address)),
-        Ok(Err(_)) if has_closed_listeners(balancer).await => Err(CheckError::NotListening),
-        Ok(_) => Ok(()),
+    match send(&HttpClient::new(target), limit).await.result {
+        Err(RequestError::Timeout(_)) => Err(CheckError::Unresponsive(address)),
+        Err(_) if has_closed_listeners(balancer).await => Err(CheckError::NotListening),
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 

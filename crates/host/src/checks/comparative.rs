@@ -1,4 +1,4 @@
-//! Runs and classifies comparative checks. A slow page, a queue, a maintenance page or a rate limit must not move a VIP.
+//! Runs comparative checks.
 //!
 //! Only its response tells a slow page from a lost backend, so an HTTP request stays open beyond the check's timeout.
 
@@ -7,27 +7,22 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval};
 use vipward_config::{Check, CheckKind, Config, VipProbe};
+use vipward_core::site::{Observation, Purpose, Reply, judge};
 use vipward_core::{CheckEffect, Input, RunOutcome};
-use vipward_discovery::{Proxy, Route};
 use vipward_sys::clock;
-use vipward_sys::http::{HttpClient, HttpError};
 
+use super::CheckError;
 use super::balancer::loopback_target;
-use super::limits::LimitReview;
 use super::reporter::{Reporter, Stopped};
-use super::{CheckError, FailureReasons};
 use crate::pacing::Pacing;
-
-const TOO_MANY_REQUESTS: u16 = 429;
-const SERVICE_UNAVAILABLE: u16 = 503;
-/// The statuses of rate limits and maintenance pages. They never pass, because they do not show that a backend is reachable.
-pub(super) const DELIBERATE_STATUSES: &[u16] = &[TOO_MANY_REQUESTS, SERVICE_UNAVAILABLE];
+use crate::site::{Description, Observer};
 
 /// A comparative HTTP check.
 pub(super) struct SiteCheck {
-    client: HttpClient,
+    observer: Observer,
+    timeout: Duration,
     /// The time after which a request without a response is abandoned.
     response_limit: Duration,
 }
@@ -40,19 +35,26 @@ pub(super) fn slow_page_limit(config: &Config) -> Duration {
 
 impl SiteCheck {
     /// Returns `None` for any other kind of check.
-    pub(super) fn new(check: &Check, slow_page_limit: Duration) -> Option<Self> {
+    pub(super) fn new(
+        check: &Check,
+        slow_page_limit: Duration,
+        description: Description,
+    ) -> Option<Self> {
         let CheckKind::Http { url } = &check.kind else { return None };
+        let address = loopback_target(&check.kind);
+
         (check.effect == CheckEffect::Comparative).then(|| Self {
-            client: HttpClient::new(url.clone()),
+            observer: Observer::new(url.clone(), Purpose::Site, address, description),
+            timeout: check.timeout,
             response_limit: slow_page_limit.max(check.timeout),
         })
     }
 
-    /// Returns the accepted status.
-    pub(super) async fn attempt(&self) -> Result<u16, CheckError> {
-        let response =
-            timeout(self.response_limit, self.client.get_status(DELIBERATE_STATUSES)).await;
-        Ok(response.map_err(|_| CheckError::Timeout(self.response_limit))??)
+    /// Returns the result for the core, and its description for operators.
+    pub(super) async fn attempt(&self) -> (RunOutcome, Result<(), CheckError>) {
+        let report = self.observer.observe(self.timeout, self.response_limit).await;
+        let outcome = report.judgement.outcome(report.response.reply());
+        (outcome, CheckError::result_of(report, self.timeout))
     }
 
     /// Starts a run every interval, as far as the open ones allow, and reports the results in that order.
@@ -61,34 +63,18 @@ impl SiteCheck {
         mut reporter: Reporter,
         mut run_now: watch::Receiver<()>,
     ) -> Result<(), Stopped> {
-        let (check, reasons) = (reporter.check.clone(), reporter.reasons.clone());
-        let limits = LimitReview::default();
-        let run = || async {
-            let began = clock::now();
-            let response = self.attempt().await;
+        let run = || async { (clock::now(), self.attempt().await) };
 
-            let took = clock::now().since(began);
-            let (status, result) = match response {
-                Ok(_) if took > check.timeout => (None, Err(CheckError::Slow(check.timeout))),
-                Ok(status) => (Some(status), Ok(())),
-                Err(error) => (None, Err(error)),
-            };
-
-            let result = limits.apply(&check, &reasons, result).await;
-            let accepted = status.and_then(|status| accepted(&check.kind, status, &reasons));
-            (began, accepted.unwrap_or_else(|| classify(&check, &result, took, &reasons)), result)
-        };
-
-        let mut ticks = interval(check.interval);
+        let mut ticks = interval(reporter.check.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut pacing = Pacing::new(u128::from(check.fall) + 1);
+        let mut pacing = Pacing::new(u128::from(reporter.check.fall) + 1);
         let mut running = FuturesOrdered::new();
         loop {
             tokio::select! {
                 _ = ticks.tick(), if pacing.allows_another(running.len()) => running.push_back(run()),
                 Ok(()) = run_now.changed(), if running.is_empty() => ticks.reset_immediately(),
-                Some((began, outcome, result)) = running.next() => {
-                    reasons.set_certificate(reporter.id, self.client.certificate());
+                Some((began, (outcome, result))) = running.next() => {
+                    reporter.reasons.set_certificate(reporter.id, self.observer.certificate());
                     reporter.describe_run(began, &result, None).await?;
 
                     let (check, took) = (reporter.id, clock::now().since(began));
@@ -100,84 +86,20 @@ impl SiteCheck {
     }
 }
 
-/// The outcome of a run that has passed with the status `code`.
-fn accepted(kind: &CheckKind, code: u16, reasons: &FailureReasons) -> Option<RunOutcome> {
-    let CheckKind::Http { url } = kind else { return None };
-    let route = || {
-        let balancer = reasons.balancer()?;
-        let listener = balancer.listeners_at(loopback_target(kind)?).next()?;
-        listener.frontend.route_by_host(url.host_header().host(), url.path())
-    };
-
-    let is_backend_route = route() == Some(Route::Backend);
-    Some(RunOutcome::Accepted { status: url.accepted(code), is_backend_route })
-}
-
-/// The outcome of a run that has just ended.
-pub(super) fn classify(
+/// The outcome of a comparative check that sends no HTTP request.
+pub(super) fn outcome(
     check: &Check,
     result: &Result<(), CheckError>,
-    took: Duration,
-    reasons: &FailureReasons,
+    description: &Description,
 ) -> RunOutcome {
-    let proxy = reasons.balancer().map(|balancer| balancer.proxy);
-    let bypasses_proxy = check.host().is_some() && loopback_target(&check.kind).is_none();
+    let reply = match result {
+        Ok(()) => Reply::Passed,
+        Err(CheckError::Timeout(_)) => Reply::Silent,
+        Err(error) if error.is_local() => Reply::NotSent,
+        Err(_) => Reply::Broken,
+    };
+    let observation = Observation { is_late: reply == Reply::Silent, ..Observation::of(reply) };
 
-    // An error after a wait may come from `timeout queue`. Without any usable server, HAProxy responds immediately.
-    let may_have_queued = proxy == Some(Proxy::Haproxy) && !bypasses_proxy && took >= check.timeout;
-    let outcome = outcome(result, proxy, reasons.is_restarting());
-    let has_failed = matches!(outcome, RunOutcome::Failed | RunOutcome::Unavailable);
-    if has_failed && may_have_queued { RunOutcome::Queued } else { outcome }
-}
-
-fn outcome(
-    result: &Result<(), CheckError>,
-    proxy: Option<Proxy>,
-    is_restarting: bool,
-) -> RunOutcome {
-    match result {
-        Ok(()) => RunOutcome::Passed,
-        Err(error) if error.is_tolerated() || is_restarting || error.is_local() => {
-            RunOutcome::Inconclusive
-        }
-        // HAProxy also sends this status when it cannot reach a server, where nginx sends 502.
-        Err(CheckError::Http(HttpError::Status(SERVICE_UNAVAILABLE)))
-            if proxy == Some(Proxy::Haproxy) =>
-        {
-            RunOutcome::Unavailable
-        }
-        Err(CheckError::Http(HttpError::Status(status)))
-            if DELIBERATE_STATUSES.contains(status) =>
-        {
-            RunOutcome::Inconclusive
-        }
-        Err(_) => RunOutcome::Failed,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use RunOutcome::{Failed, Inconclusive, Unavailable};
-    use rustix::io::Errno;
-
-    use super::*;
-
-    #[test]
-    fn only_errors_that_are_neither_deliberate_nor_the_daemons_own_are_failures() {
-        for (error, by_default, for_haproxy) in [
-            (HttpError::Status(500), Failed, Failed),
-            (HttpError::Status(502), Failed, Failed),
-            (HttpError::Status(504), Failed, Failed),
-            (HttpError::Status(503), Inconclusive, Unavailable),
-            (HttpError::Status(429), Inconclusive, Inconclusive),
-            (HttpError::Io(Errno::CONNREFUSED.into()), Failed, Failed),
-            (HttpError::Io(Errno::MFILE.into()), Inconclusive, Inconclusive),
-        ] {
-            let result = Err(error.into());
-            assert_eq!(outcome(&result, None, false), by_default, "{result:?}");
-            assert_eq!(outcome(&result, Some(Proxy::Nginx), false), by_default, "{result:?}");
-            assert_eq!(outcome(&result, Some(Proxy::Haproxy), false), for_haproxy, "{result:?}");
-            assert_eq!(outcome(&result, Some(Proxy::Haproxy), true), Inconclusive, "{result:?}");
-        }
-    }
+    let may_pass_balancer = check.host().is_none() || loopback_target(&check.kind).is_some();
+    judge(Purpose::Site, &observation, &description.facts(may_pass_balancer)).outcome(reply)
 }

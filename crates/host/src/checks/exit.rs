@@ -9,7 +9,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use vipward_sys::systemd::UnitError;
 
 use super::{CheckError, FailureReasons, Runner};
@@ -46,8 +46,7 @@ impl Runner {
         let mut restart = None;
         loop {
             let began = Instant::now();
-            let result = timeout(limit, self.attempt()).await;
-            let result = result.unwrap_or(Err(CheckError::Timeout(limit)));
+            let result = self.attempt(limit).await;
             if began >= end || !is_exit(&result) {
                 return result;
             }
@@ -64,6 +63,7 @@ mod tests {
 
     use tokio::process::{Child, Command};
     use tokio::sync::{mpsc, watch};
+    use tokio::time::timeout;
     use tokio_util::task::AbortOnDropHandle;
     use vipward_core::{CheckId, Input};
     use vipward_test_support::sample_config::config_with;

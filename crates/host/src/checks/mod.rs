@@ -10,7 +10,6 @@ mod exit;
 mod expiry;
 mod handshake_turns;
 mod interface;
-mod limits;
 mod process;
 mod reasons;
 mod rediscovery;
@@ -24,20 +23,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use accept_queue::QueueCheck;
-use balancer::Review;
 pub use balancer::health_listener;
+use balancer::{Review, loopback_target};
 use command::CommandCheck;
 use comparative::{SiteCheck, slow_page_limit};
 pub use expiry::{expiry_time, expiry_warning};
 use handshake_turns::is_certificate_check;
 pub use handshake_turns::{HandshakeTurns, TURN_INTERVAL, TurnTaker, takes_turns};
-use limits::LimitReview;
 use process::ProcessCheck;
 use reasons::CurrentExcuse;
 pub use reasons::{Excuse, FailureReasons, LastRun};
 pub use rediscovery::Rediscovery;
 use reporter::{Reporter, Stopped};
-use rustix::io::Errno;
 pub(crate) use server::ServerProbe;
 pub use targets::targeted_vip;
 use tokio::sync::{mpsc, watch};
@@ -45,20 +42,19 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Check, CheckKind, Config};
+use vipward_core::site::{Doubt, Judgement, Purpose};
 use vipward_core::{CheckEffect, CheckId, Input, NodeId, Random};
 use vipward_discovery::Balancer;
 use vipward_sys::clock;
-use vipward_sys::http::{HttpClient, HttpError};
-use vipward_sys::netlink::is_errno;
+use vipward_sys::http::HttpError;
 use vipward_sys::redaction::{Private, Redacted};
+use vipward_sys::socket::knock;
 use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
 
 use crate::Context;
 use crate::seamless::BridgeStatus;
+use crate::site::{Description, Observer, Report, RequestError, is_local_error};
 
-/// This host is out of descriptors, memory or ports.
-const LOCAL_ERRORS: [Errno; 6] =
-    [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::ADDRNOTAVAIL, Errno::AGAIN];
 /// How long the first run of a certificate check waits until it is known whether its listener counts connections.
 const FIRST_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How soon a certificate check runs again if it has not reached its certificate. Its interval can be minutes.
@@ -73,6 +69,8 @@ enum CheckError {
     Slow(Duration),
     #[error("rejected by the load balancer's limit for each client")]
     Limited,
+    #[error("{}", RequestError::RedirectLoop)]
+    RedirectLoop,
     #[error("the health listener on {0} is not responding")]
     Unresponsive(std::net::SocketAddr),
     #[error("the process is running, but has closed its listeners")]
@@ -104,6 +102,19 @@ enum CheckError {
 }
 
 impl CheckError {
+    /// Describes a judged request, whose check has this `timeout`.
+    fn result_of(report: Report, timeout: Duration) -> Result<(), Self> {
+        match (report.judgement, report.response.result) {
+            (Judgement::Serves, _) if !report.was_limited => Ok(()),
+            (Judgement::Serves | Judgement::Unknown(Doubt::Limited), _) => Err(Self::Limited),
+            (Judgement::Unknown(Doubt::Slow), _) => Err(Self::Slow(timeout)),
+            (_, Ok(answer)) => Err(HttpError::Status(answer.status.code).into()),
+            (_, Err(RequestError::Http(error))) => Err(error.into()),
+            (_, Err(RequestError::Timeout(limit))) => Err(Self::Timeout(limit)),
+            (_, Err(RequestError::RedirectLoop)) => Err(Self::RedirectLoop),
+        }
+    }
+
     /// The message, with the program's output for operators.
     fn describe(&self) -> Redacted {
         if let Self::Exit { detail, .. } = self {
@@ -128,7 +139,7 @@ impl CheckError {
     /// Whether this host could not run the check, which is no evidence of the target's health.
     fn is_local(&self) -> bool {
         if let Self::Io(error) | Self::Http(HttpError::Io(error)) = self {
-            return LOCAL_ERRORS.iter().any(|errno| is_errno(error, *errno));
+            return is_local_error(error);
         }
         self.is_unrunnable() || matches!(self, Self::Http(HttpError::Trust(_)))
     }
@@ -155,17 +166,15 @@ pub async fn run_once(
 ) -> Vec<(String, CheckOutcome)> {
     let mut tries = JoinSet::new();
     for (index, check) in config.checks_of(me).cloned().enumerate() {
-        let site = SiteCheck::new(&check, slow_page_limit(config));
-        let balancer = balancer.cloned();
+        let description = Description::Fixed(balancer.cloned());
+        let site = SiteCheck::new(&check, slow_page_limit(config), description.clone());
         tries.spawn(async move {
             let result = match site {
-                Some(site) => site.attempt().await.map(drop),
-                None => timeout(check.timeout, Runner::new(check.kind.clone()).attempt())
-                    .await
-                    .unwrap_or(Err(CheckError::Timeout(check.timeout))),
+                Some(site) => site.attempt().await.1,
+                None => Runner::new(&check, description).attempt(check.timeout).await,
             };
 
-            let tried = match limits::review(&check, balancer, result, false).await {
+            let tried = match result {
                 Ok(()) => CheckOutcome::Passed,
                 Err(CheckError::Limited) => CheckOutcome::Limited,
                 Err(failure) if failure.is_unrunnable() => {
@@ -261,7 +270,8 @@ async fn run(
         };
 
         let reporter = Reporter::new(CheckId(index), check, inputs.clone(), reasons.clone());
-        match SiteCheck::new(&reporter.check, slow_page_limit) {
+        let description = Description::Current(reasons.clone());
+        match SiteCheck::new(&reporter.check, slow_page_limit, description) {
             Some(site) => tasks.spawn(site.repeat(reporter, run_now.clone())),
             None => tasks.spawn(repeat(reporter, wait, run_now.clone(), bridge.clone())),
         };
@@ -279,12 +289,13 @@ async fn repeat(
     bridge: watch::Receiver<BridgeStatus>,
 ) -> Result<(), Stopped> {
     let (id, check, reasons) = (reporter.id, reporter.check.clone(), reporter.reasons.clone());
-    let mut runner = Runner::new(check.kind.clone());
+    let description = Description::Current(reasons.clone());
+    let mut runner = Runner::new(&check, description.clone());
     if let Runner::Process(process) = &mut runner {
         process.set_container(reasons.container());
     }
 
-    let (mut review, limits) = (Review::default(), LimitReview::default());
+    let mut review = Review::default();
     let reads_certificate = is_certificate_check(&check);
     // The number of further failures after which the core has a result.
     let mut runs_to_result = check.fall;
@@ -320,7 +331,6 @@ async fn repeat(
         let period = grace.map(|grace| grace.period(bridge.borrow().is_usable()));
         let verdict =
             runner.attempt_with_grace(check.timeout, period.unwrap_or_default(), &reasons).await;
-        let verdict = limits.apply(&check, &reasons, verdict).await;
         let verdict = review.apply(&check, reasons.balancer().filter(|_| scheduled), verdict).await;
         let took = clock::now().since(began);
         let excuse = runner.excuse(
@@ -344,13 +354,13 @@ async fn repeat(
         }
 
         let excuse = current_excuse.after_run(passed, excuse, check.fall);
-        if let Runner::Http(client) = &runner {
-            reasons.set_certificate(id, client.certificate());
+        if let Runner::Http(observer) | Runner::Certificate(observer) = &runner {
+            reasons.set_certificate(id, observer.certificate());
         }
         reporter.describe_run(began, &verdict, excuse).await?;
 
         let result = if check.effect == CheckEffect::Comparative {
-            let outcome = comparative::classify(&check, &verdict, took, &reasons);
+            let outcome = comparative::outcome(&check, &verdict, &description);
             Input::ComparativeResult { check: id, outcome, took }
         } else {
             Input::CheckResult { check: id, passed }
@@ -377,7 +387,9 @@ async fn await_turn(check: &Check, reasons: &FailureReasons, lacks_result: bool)
 
 /// A check and what it keeps from run to run.
 enum Runner {
-    Http(HttpClient),
+    Http(Observer),
+    /// An HTTPS check that only reports.
+    Certificate(Observer),
     Tcp(std::net::SocketAddr),
     Command(CommandCheck),
     Process(ProcessCheck),
@@ -387,9 +399,17 @@ enum Runner {
 }
 
 impl Runner {
-    fn new(kind: CheckKind) -> Self {
-        match kind {
-            CheckKind::Http { url } => Self::Http(HttpClient::new(url)),
+    fn new(check: &Check, description: Description) -> Self {
+        match check.kind.clone() {
+            CheckKind::Http { url } => {
+                let address = loopback_target(&check.kind);
+                let observer = Observer::new(url, Purpose::Alive, address, description);
+                if is_certificate_check(check) {
+                    Self::Certificate(observer)
+                } else {
+                    Self::Http(observer)
+                }
+            }
             CheckKind::Tcp { addr } => Self::Tcp(addr),
             CheckKind::Command { argv, remark } => Self::Command(CommandCheck { argv, remark }),
             CheckKind::Process { name } => Self::Process(ProcessCheck::new(name)),
@@ -411,19 +431,29 @@ impl Runner {
         }
     }
 
-    /// Runs the check once. Dropping the future, as a timeout does, releases all of the run's resources.
-    async fn attempt(&mut self) -> Result<(), CheckError> {
+    /// Runs the check once, for at most `limit`. A request that a limit has rejected is repeated with a new `limit`.
+    async fn attempt(&mut self, limit: Duration) -> Result<(), CheckError> {
         match self {
-            Self::Http(client) => Ok(client.get().await?),
-            Self::Tcp(target) => {
-                tokio::net::TcpStream::connect(*target).await?;
-                Ok(())
+            Self::Http(observer) => {
+                CheckError::result_of(observer.observe(limit, limit).await, limit)
             }
-            Self::Command(check) => check.run().await,
-            Self::Process(check) => check.run().await,
-            Self::Interface(name) => interface::can_pass(name).await,
-            Self::Unit(check) => Ok(check.run().await?),
-            Self::AcceptQueue(check) => check.run().await,
+            Self::Certificate(observer) => {
+                CheckError::result_of(observer.observe_once(limit).await, limit)
+            }
+            Self::Tcp(target) => within(limit, knock(*target)).await,
+            Self::Command(check) => within(limit, check.run()).await,
+            Self::Process(check) => within(limit, check.run()).await,
+            Self::Interface(name) => within(limit, interface::can_pass(name)).await,
+            Self::Unit(check) => within(limit, check.run()).await,
+            Self::AcceptQueue(check) => within(limit, check.run()).await,
         }
     }
+}
+
+/// Dropping `run` after the time limit releases all of its resources.
+async fn within(
+    limit: Duration,
+    run: impl Future<Output = Result<(), impl Into<CheckError>>>,
+) -> Result<(), CheckError> {
+    timeout(limit, run).await.map_err(|_| CheckError::Timeout(limit))?.map_err(Into::into)
 }

@@ -214,7 +214,7 @@ impl FailureReasons {
     }
 
     /// Whether a process or unit is down, but still within its grace period.
-    pub(super) fn is_restarting(&self) -> bool {
+    pub(crate) fn is_restarting(&self) -> bool {
         Arc::weak_count(&self.restarts) > 0
     }
 

@@ -4,11 +4,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use socket2::SockRef;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use vipward_config::LvsProbe;
 use vipward_sys::http::HttpClient;
+use vipward_sys::socket::knock;
 
 use super::command::CommandCheck;
 use super::{CheckError, CheckOutcome};
@@ -57,12 +56,7 @@ impl ServerProbe {
     /// The large futures are boxed, so that an idle check needs little memory.
     async fn attempt(&self) -> Result<(), CheckError> {
         match &self.0 {
-            Kind::Tcp(address) => {
-                let stream = TcpStream::connect(*address).await?;
-                // A reset takes fewer packets than a shutdown, and leaves no socket in TIME_WAIT.
-                let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
-                Ok(())
-            }
+            Kind::Tcp(address) => Ok(knock(*address).await?),
             Kind::Http(client) => Ok(Box::pin(client.get()).await?),
             Kind::Command(check, environment) => Box::pin(check.run_with(environment)).await,
         }

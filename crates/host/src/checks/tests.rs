@@ -26,10 +26,7 @@ fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
 }
 
 async fn verdict(kind: CheckKind, limit: Duration) -> Result<(), CheckError> {
-    match timeout(limit, Runner::new(kind).attempt()).await {
-        Ok(verdict) => verdict,
-        Err(_) => Err(CheckError::Timeout(limit)),
-    }
+    Runner::new(&new_check(kind, limit, limit), Description::Fixed(None)).attempt(limit).await
 }
 
 /// A server that answers one request with `answer`, byte for byte.
@@ -81,6 +78,22 @@ async fn an_unresponsive_server_times_out_and_a_refused_connection_fails() {
     assert!(verdict(CheckKind::Tcp { addr: address }, TEST_TIMEOUT).await.is_err());
     let target = format!("http://{address}").parse().unwrap();
     assert!(verdict(CheckKind::Http { url: target }, TEST_TIMEOUT).await.is_err());
+}
+
+#[tokio::test]
+async fn the_server_accepts_no_connection_of_a_tcp_check() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    for _ in 0..20 {
+        assert!(verdict(CheckKind::Tcp { addr }, TEST_TIMEOUT).await.is_ok());
+    }
+
+    // A stall of this process can let the kernel complete a handshake.
+    let mut accepted = 0;
+    while timeout(Duration::from_millis(300), listener.accept()).await.is_ok() {
+        accepted += 1;
+    }
+    assert!(accepted < 5, "{accepted}");
 }
 
 #[test]

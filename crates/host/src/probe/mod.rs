@@ -18,6 +18,7 @@ use vipward_sys::http::{HttpClient, HttpError, HttpTarget, resolve};
 use vipward_sys::netlink::Netlink;
 
 use crate::pacing::Pacing;
+use crate::site::{RequestError, Response, send};
 
 /// A request fails if its first SYN is lost. Otherwise, a long `timeout` would hide the outage of a failover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -95,11 +96,7 @@ pub async fn run(
         let sent = clock::now();
         let outcome = match blocked().await {
             Some(outcome) => outcome,
-            None => match timeout(probe.timeout, client.get_status(&[])).await {
-                Ok(Ok(status)) => Outcome::Served(status),
-                Ok(Err(error)) => classify(&error),
-                Err(_) => Outcome::Unanswered(format!("no response within {:?}", probe.timeout)),
-            },
+            None => classify(&send(client, probe.timeout).await),
         };
         let skipped = obstacle().map(|reason| Outcome::Skipped(reason.into()));
         Sample { sent, ended: clock::now(), outcome: skipped.unwrap_or(outcome) }
@@ -139,9 +136,9 @@ pub async fn is_any_local(addresses: &[SocketAddr]) -> bool {
     false
 }
 
-/// The outcome of a request that has failed with `error`.
+/// The outcome of a probe's request.
 #[must_use]
-pub fn classify(error: &HttpError) -> Outcome {
+pub fn classify(response: &Response) -> Outcome {
     /// Errors that are caused by this host's routes, firewall or resources.
     const LOCAL: [Errno; 9] = [
         Errno::NETUNREACH,
@@ -155,9 +152,16 @@ pub fn classify(error: &HttpError) -> Outcome {
         Errno::NOBUFS,
     ];
 
+    let error = match &response.result {
+        Ok(answer) => return Outcome::Served(answer.status.code),
+        Err(error @ RequestError::Timeout(_)) => return Outcome::Unanswered(error.to_string()),
+        Err(error @ RequestError::RedirectLoop) => return Outcome::Failed(error.to_string()),
+        Err(RequestError::Http(error)) => error,
+    };
+
     let reason = error.to_string();
     match error {
-        _ if error.may_be_limit() => Outcome::Rejected(reason),
+        _ if response.reply().may_be_limit() => Outcome::Rejected(reason),
         HttpError::Resolve(_) | HttpError::Trust(_) => Outcome::NotSent(reason),
         HttpError::Io(io) if Errno::from_io_error(io).is_some_and(|it| LOCAL.contains(&it)) => {
             Outcome::NotSent(reason)
@@ -210,10 +214,17 @@ mod tests {
 
     #[test]
     fn a_local_problem_is_not_a_failure_of_the_vip() {
-        let io = |errno: Errno| classify(&HttpError::Io(errno.into()));
+        let failed = |error: HttpError| {
+            classify(&Response {
+                result: Err(error.into()),
+                took: Duration::ZERO,
+                is_redirected: false,
+            })
+        };
+        let io = |errno: Errno| failed(HttpError::Io(errno.into()));
         assert!(matches!(io(Errno::NETUNREACH), Outcome::NotSent(_)));
         assert!(matches!(io(Errno::HOSTUNREACH), Outcome::Unanswered(_)));
         assert!(matches!(io(Errno::CONNREFUSED), Outcome::Failed(_)));
-        assert!(matches!(classify(&HttpError::Resolve(Errno::AGAIN.into())), Outcome::NotSent(_)));
+        assert!(matches!(failed(HttpError::Resolve(Errno::AGAIN.into())), Outcome::NotSent(_)));
     }
 }

@@ -6,7 +6,6 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -43,13 +42,6 @@ pub async fn connect_any(addresses: &[SocketAddr], head_start: Duration) -> io::
             () = sleep(head_start), if has_more => {}
         }
     }
-}
-
-/// Cycles through 128 addresses, which bounds the entries in a server's table of clients. They are far apart, because a
-/// limit may apply to a whole subnet.
-pub(super) fn next_loopback_source() -> Ipv4Addr {
-    static TURN: AtomicU8 = AtomicU8::new(0);
-    Ipv4Addr::new(127, 1 + TURN.fetch_add(1, Ordering::Relaxed) % 128, 0, 1)
 }
 
 /// Connects to the first IPv4 address.

@@ -20,18 +20,20 @@ use bytes::Bytes;
 pub use connect::{API_HEAD_START, connect_any};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 pub use pool::{Gate, Pool};
 pub use target::{HttpOptions, HttpTarget, HttpTargetError, INVALID_LENGTH, ProxyProtocol, Trust};
 pub use tls::{
-    Certificate, CertificateValidity, Presented, certificate_problem, presented_certificate,
+    Certificate, CertificateValidity, Presented, TrustStore, certificate_problem,
+    presented_certificate,
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use vipward_core::AcceptedStatus;
 
 use crate::keyed_lock::KeyedLock;
 
@@ -65,12 +67,10 @@ pub enum HttpError {
 }
 
 impl HttpError {
-    /// Whether the server has accepted the connection, and then turned the client away: with status 403 or 429, or by
-    /// closing the connection.
+    /// Whether the server has accepted the connection, and then closed it without a response.
     #[must_use]
-    pub fn is_rejection(&self) -> bool {
+    pub fn is_closed_by_peer(&self) -> bool {
         match self {
-            Self::Status(status) => [403, 429].contains(status),
             Self::Io(error) => is_closed_by_peer(error),
             Self::Protocol(error) => {
                 let cause = error.source().and_then(|cause| cause.downcast_ref());
@@ -78,27 +78,28 @@ impl HttpError {
                     || error.is_canceled()
                     || cause.is_some_and(is_closed_by_peer)
             }
-            Self::Body
+            Self::Status(_)
+            | Self::Body
             | Self::Certificate(_)
             | Self::Tls(_)
             | Self::Trust(_)
             | Self::Resolve(_) => false,
         }
     }
-
-    /// Whether a limit for each client can cause the error. 503 is the default of nginx's limits, and 500 that of
-    /// HAProxy's tarpit.
-    #[must_use]
-    pub fn may_be_limit(&self) -> bool {
-        self.is_rejection() || matches!(self, Self::Status(500 | 503))
-    }
 }
 
-/// Whether the peer has closed or reset an established connection.
-#[must_use]
-pub fn is_closed_by_peer(error: &io::Error) -> bool {
+fn is_closed_by_peer(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
     [ConnectionReset, BrokenPipe, NotConnected, UnexpectedEof].contains(&error.kind())
+}
+
+/// A response that its request expects.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Answer {
+    /// The response's status.
+    pub status: AcceptedStatus,
+    /// The destination, if the response is a redirect.
+    pub location: Option<String>,
 }
 
 /// The maximum size of a response's status line and headers.
@@ -177,11 +178,22 @@ impl HttpClient {
         Self { connect_timeout, ..self }
     }
 
-    /// Connects from an address that a server on this host has not seen for a long time, so that no limit for each
-    /// client applies to it yet. The server must have an IPv4 address.
+    /// Connects from `source`. The server must have an IPv4 address.
     #[must_use]
-    pub fn with_new_source(self) -> Self {
-        Self { source: Some(connect::next_loopback_source()), ..self }
+    pub fn with_source(self, source: Ipv4Addr) -> Self {
+        Self { source: Some(source), ..self }
+    }
+
+    /// A client for `target` with the same source address and time limits.
+    #[must_use]
+    pub fn redirected(&self, target: HttpTarget) -> Self {
+        Self { target, tls: tls::TlsState::default(), ..self.clone() }
+    }
+
+    /// The request.
+    #[must_use]
+    pub fn target(&self) -> &HttpTarget {
+        &self.target
     }
 
     /// The validity of the last certificate that the server presented, whether or not it was accepted.
@@ -196,25 +208,29 @@ impl HttpClient {
     ///
     /// [`HttpError`] if the request fails, or the response is not the expected one.
     pub async fn get(&self) -> Result<(), HttpError> {
-        self.get_status(&[]).await.map(drop)
+        self.request().await.map(drop)
     }
 
-    /// Like [`Self::get`], but returns the accepted status. A status in `rejected` fails even if the target accepts it.
+    /// Like [`Self::get`], but describes the response.
     ///
     /// # Errors
     ///
     /// [`HttpError`] if the request fails, or the response is not the expected one.
-    pub async fn get_status(&self, rejected: &[u16]) -> Result<u16, HttpError> {
+    pub async fn request(&self) -> Result<Answer, HttpError> {
         self.exchange(None, |response| async move {
             let status = response.status().as_u16();
-            if rejected.contains(&status) || !self.target.accepts(status) {
+            if !self.target.accepts(status) {
                 return Err(HttpError::Status(status));
             }
+
+            let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
+            let location =
+                location.filter(|_| response.status().is_redirection()).map(str::to_owned);
 
             if let Some(text) = &self.target.options.body {
                 search(response.into_body(), text.as_bytes()).await?;
             }
-            Ok(status)
+            Ok(Answer { status: self.target.accepted(status), location })
         })
         .await
     }

@@ -94,6 +94,22 @@ impl HttpTarget {
         Some(Self { authority, ..self.clone() }.with_options(options))
     }
 
+    /// The URL in a response's `Location` header. Of the relative forms, only an absolute path is supported.
+    #[must_use]
+    pub fn resolve(&self, location: &str) -> Option<Self> {
+        let scheme = if self.tls { "https" } else { "http" };
+        if location.starts_with("//") {
+            return format!("{scheme}:{location}").parse().ok();
+        }
+        if !location.starts_with('/') {
+            return location.parse().ok();
+        }
+
+        let target: Self = format!("{scheme}://{}{location}", self.authority).parse().ok()?;
+        let host = Some(self.host_header().clone());
+        Some(target.with_options(HttpOptions { host, ..HttpOptions::default() }))
+    }
+
     /// Whether a response with `status` passes. The malformed request only tests that the server's process is running,
     /// which any response proves.
     pub(super) fn accepts(&self, status: u16) -> bool {

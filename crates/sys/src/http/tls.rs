@@ -80,14 +80,51 @@ pub struct Certificate {
     pub matches_name: bool,
     /// The encoded certificate, which identifies it.
     pub der: Vec<u8>,
+    intermediates: Vec<CertificateDer<'static>>,
 }
 
 impl Certificate {
-    fn new(der: &CertificateDer<'_>, name: &ServerName<'_>) -> Option<Self> {
+    fn new(
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+    ) -> Option<Self> {
         Some(Self {
             validity: CertificateValidity::of(der)?,
             matches_name: verify_server_name(&ParsedCertificate::try_from(der).ok()?, name).is_ok(),
             der: der.to_vec(),
+            intermediates: intermediates.iter().map(|der| der.clone().into_owned()).collect(),
+        })
+    }
+}
+
+/// The CA certificates that this host trusts.
+#[derive(Debug)]
+pub struct TrustStore(RootCertStore);
+
+impl TrustStore {
+    /// Returns `None` if the host has no CA certificates. Blocks on disk I/O.
+    #[must_use]
+    pub fn load() -> Option<Self> {
+        load_roots(&Trust::System).ok().flatten().map(Self)
+    }
+
+    /// Whether the chain that the server has sent with `certificate` leads to a trusted CA.
+    #[must_use]
+    pub fn trusts(&self, Certificate { der, intermediates, .. }: &Certificate) -> bool {
+        let der = CertificateDer::from(der.as_slice());
+        let algorithms = ring::default_provider().signature_verification_algorithms.all;
+
+        ParsedCertificate::try_from(&der).is_ok_and(|parsed| {
+            let now = UnixTime::now();
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.0,
+                intermediates,
+                now,
+                algorithms,
+            )
+            .is_ok()
         })
     }
 }
@@ -283,7 +320,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         *self.certificate.lock().unwrap_or_else(PoisonError::into_inner) =
-            Certificate::new(certificate, name);
+            Certificate::new(certificate, intermediates, name);
 
         if let Some(roots) = &self.roots {
             let parsed = ParsedCertificate::try_from(certificate)?;

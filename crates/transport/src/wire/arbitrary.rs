@@ -265,6 +265,7 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                         .collect(),
                     certificate_files: preflight_reason.clone().map(|path| {
                         vipward_core::CertificateFiles {
+                            removed: vec![7],
                             sums: [(3, 7)].into(),
                             unshared: vec![path],
                         }

@@ -12,6 +12,8 @@ const MAX_RESULTS: usize = 128;
 pub(super) fn encode(results: &Handshakes) -> BTreeMap<String, String> {
     let word = |state: &CertificateState| match state {
         CertificateState::Valid => "valid",
+        CertificateState::Unverified => "unverified",
+        CertificateState::Untrusted => "untrusted",
         CertificateState::Wrong => "wrong",
         CertificateState::Expired => "expired",
     };
@@ -22,6 +24,8 @@ pub(super) fn encode(results: &Handshakes) -> BTreeMap<String, String> {
 pub(super) fn decode(results: &BTreeMap<String, String>) -> Handshakes {
     let state = |word: &str| match word {
         "valid" => Some(CertificateState::Valid),
+        "unverified" => Some(CertificateState::Unverified),
+        "untrusted" => Some(CertificateState::Untrusted),
         "wrong" => Some(CertificateState::Wrong),
         "expired" => Some(CertificateState::Expired),
         _ => None,
@@ -36,7 +40,8 @@ mod tests {
 
     #[test]
     fn every_state_is_transmitted_and_an_unknown_one_is_ignored() {
-        let states = [CertificateState::Valid, CertificateState::Wrong, CertificateState::Expired];
+        use CertificateState::{Expired, Untrusted, Unverified, Valid, Wrong};
+        let states = [Valid, Unverified, Untrusted, Wrong, Expired];
         let results: Handshakes = states.map(|state| (format!("{state:?}").into(), state)).into();
 
         let mut encoded = encode(&results);

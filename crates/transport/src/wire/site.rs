@@ -8,8 +8,9 @@ use vipward_core::{AcceptedStatus, CertificateFiles, ProbeOutcome, ProbeReport};
 
 use super::{micros, sanitize_text};
 
-/// Limit on the files decoded from one heartbeat.
+/// Limits on the files decoded from one heartbeat.
 const MAX_UNSHARED: usize = 16;
+const MAX_REMOVED: usize = 64;
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(super) struct WireStatus {
@@ -59,18 +60,25 @@ pub(super) struct WireCertificateFiles {
     sums: Vec<(u8, u32)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unshared: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<u32>,
 }
 
 impl WireCertificateFiles {
-    pub(super) fn encode(CertificateFiles { sums, unshared }: &CertificateFiles) -> Self {
+    pub(super) fn encode(CertificateFiles { sums, unshared, removed }: &CertificateFiles) -> Self {
         Self {
             sums: Vec::from_iter(sums.clone()),
             unshared: unshared.iter().map(ToString::to_string).collect(),
+            removed: removed.clone(),
         }
     }
 
     pub(super) fn decode(self) -> CertificateFiles {
         let unshared = self.unshared.iter().take(MAX_UNSHARED).map(|path| sanitize_text(path));
-        CertificateFiles { sums: BTreeMap::from_iter(self.sums), unshared: unshared.collect() }
+        CertificateFiles {
+            sums: BTreeMap::from_iter(self.sums),
+            unshared: unshared.collect(),
+            removed: self.removed.into_iter().take(MAX_REMOVED).collect(),
+        }
     }
 }

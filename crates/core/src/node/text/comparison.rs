@@ -26,13 +26,18 @@ impl Node {
 
         let name = self.shared.config.name(node);
         let remedy = match defect {
-            Defect::Check(_) | Defect::Status(..) | Defect::WeightedCheck => CHECK_REMEDY,
+            Defect::Check(_) | Defect::WeightedCheck => CHECK_REMEDY,
             Defect::Link => {
                 "check that interface's network, and the firewall for its heartbeat link"
             }
             Defect::Certificate(_, CertificateState::Wrong) => {
                 "install a certificate for that name, and reload the load balancer"
             }
+            Defect::Certificate(_, CertificateState::Untrusted) => {
+                "install the certificate with its full chain, or add a private CA to the system's trust store, and \
+                 reload the load balancer"
+            }
+            Defect::CertificateFile(_) => "copy that file, and reload the load balancer",
             Defect::Certificate(..) => {
                 "install the renewed certificate, and reload the load balancer"
             }

@@ -9,8 +9,6 @@ use crate::node::Node;
 use crate::protocol::response::AcceptedStatus;
 use crate::protocol::types::NodeId;
 
-/// The statuses with which a load balancer may answer itself, because of a login, an access rule or a missing page.
-const INTERCEPTING_STATUSES: [u16; 3] = [401, 403, 404];
 const MAX_NAMED_CERTIFICATES: usize = 3;
 
 /// The status that each node has got for one request.
@@ -41,51 +39,34 @@ impl Node {
     fn response_warnings(&self) -> Vec<String> {
         let requests: BTreeMap<String, Responses> =
             self.groups.iter().flat_map(|group| self.responses(group)).collect();
-        let (mut warnings, mut intercepted) = (Vec::new(), BTreeMap::<u16, Vec<&str>>::new());
+        let mut intercepted = BTreeMap::<u16, Vec<&str>>::new();
 
         for (request, responses) in &requests {
-            let Some((node, error)) =
-                responses.iter().find(|(_, status)| status.is_unexpected_error())
-            else {
-                continue;
-            };
-
-            if let Some((other, status)) =
-                responses.iter().find(|(_, status)| status.code != error.code)
+            if let Some((_, error)) = responses.first()
+                && responses.iter().all(|(_, status)| status.is_unexpected_error())
             {
-                let (node, other) =
-                    (self.shared.config.name(*node), self.shared.config.name(*other));
-                warnings.push(format!(
-                    "{request} gets status {} on {node}, but {} on {other}; compare the access rules and the backends",
-                    error.code, status.code
-                ));
-            } else if INTERCEPTING_STATUSES.contains(&error.code) {
                 intercepted.entry(error.code).or_default().push(request);
             }
         }
 
-        warnings.extend(intercepted.into_iter().map(|(code, requests)| {
+        let warnings = intercepted.into_iter().map(|(code, requests)| {
             format!(
                 "{} may not reach the site, because the response is {code}; allow the request or change its URL, or else \
                  add {code} to its `status` as a single code",
                 requests.join(" and ")
             )
-        }));
-        warnings
+        });
+        warnings.collect()
     }
 
-    /// The responses to the group's comparative checks and to its probe. A failing check has its own message.
+    /// The responses to the group's comparative checks and to its probe.
     fn responses(&self, group: &Group) -> BTreeMap<String, Responses> {
         let shared = &self.shared;
         let mut requests = BTreeMap::<String, Responses>::new();
 
         for node in group.standbys(shared, None) {
-            let passing = group
-                .comparison_of(shared, node)
-                .checks
-                .into_iter()
-                .filter(|check| check.is_passing);
-            for (name, status) in passing.filter_map(|check| Some((check.name, check.status?))) {
+            let checks = group.comparison_of(shared, node).checks.into_iter();
+            for (name, status) in checks.filter_map(|check| Some((check.name, check.status?))) {
                 requests.entry(format!("check {name}")).or_default().push((node, status));
             }
         }

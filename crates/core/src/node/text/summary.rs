@@ -59,7 +59,7 @@ impl Node {
                         )
                     }
                     Risk::BadCertificate { next } => format!(
-                        "{serves}; a certificate is expired or wrong there, but not on {}",
+                        "{serves}; a certificate is invalid there, but not on {}",
                         name(next)
                     ),
                     Risk::TooFewServers => {

@@ -1,0 +1,12 @@
+//! Sends requests to the site, and reports what they show. The core's `site` module judges the results.
+
+mod listener;
+mod observer;
+mod redirects;
+mod request;
+
+pub use listener::Description;
+pub(crate) use listener::OBSERVATION_TIMEOUT;
+pub use observer::{Observer, Report};
+pub(crate) use request::is_local_error;
+pub use request::{RequestError, Response, send};
