@@ -53,6 +53,8 @@ pub struct Config {
     pub limits: Limits,
     /// The health checks of all load balancers; see [`Config::checks_of`].
     pub checks: Vec<Check>,
+    /// The entries of `site.ignore`, such as `pool:canary`. Server names are in lower case.
+    pub ignored_facts: Vec<String>,
     /// What must match on all load balancers, in addition to this file.
     pub consistency: Consistency,
     /// The LVS settings, if LVS is the load balancer.

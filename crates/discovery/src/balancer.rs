@@ -13,8 +13,8 @@ use vipward_sys::procfs::{self, Process};
 use crate::reader::Reader;
 use crate::view::View;
 use crate::{
-    Container, Files, HTTPS_PORT, Listener, Protocol, Proxy, TlsServer, haproxy, nginx, process,
-    sockets,
+    Container, Files, HTTPS_PORT, Listener, Pools, Protocol, Proxy, TlsServer, haproxy, nginx,
+    process, sockets,
 };
 
 /// A running instance of nginx, one of its derivatives, or HAProxy. Names and paths are untrusted text.
@@ -50,6 +50,8 @@ pub struct Balancer {
     pub has_unresolved_address: bool,
     /// The ports of the HTTP backends that have nginx's `max_conns`.
     pub limited_backend_ports: BTreeSet<u16>,
+    /// The pools of backends, to which the listeners refer by name.
+    pub pools: Pools,
     /// The files that the configuration consists of, or names.
     pub files: Files,
     /// What could not be determined, as printable text. Unless this is empty, the other fields may be incomplete.
@@ -108,6 +110,7 @@ impl Balancer {
             template_servers,
             has_unresolved_address: reader.has_unresolved_address,
             limited_backend_ports: reader.limited_backend_ports,
+            pools: reader.pools,
             files: reader.view.translate(reader.files),
             unknown: reader.unknown,
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use crate::{Route, Routes, TlsServer};
 
@@ -69,6 +68,10 @@ pub struct Frontend {
     pub default_routes: Option<Routes>,
     /// Whether a listener without routes has any backend.
     pub has_backend: bool,
+    /// The names of the pools to which any route leads.
+    pub pools: BTreeSet<String>,
+    /// The pool of HAProxy's clients that match no rule.
+    pub default_pool: Option<String>,
     /// Whether HAProxy answers any requests from a cache.
     pub has_cache: bool,
     /// Whether HAProxy has no backend for a request that matches no rule, and responds with status 503.
@@ -114,6 +117,15 @@ impl Frontend {
         let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
 
         (site.is_some() || has_one_server || is_address).then(|| self.route(site, path))
+    }
+
+    /// The pool that probably receives a request with this Host header.
+    #[must_use]
+    pub fn pool_of(&self, host: &str, path: &str) -> Option<&str> {
+        match self.site(host).map_or(&self.default_routes, |site| &site.routes) {
+            Some(routes) => routes.pool(path),
+            None => self.default_pool.as_deref(),
+        }
     }
 
     /// Whether any server passes any request to a backend.

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use vipward_sys::file::read_regular;
 use vipward_sys::terminal::printable;
 
-use crate::Files;
 use crate::listener::Declared;
 use crate::view::View;
+use crate::{Files, Pools};
 
 /// A file counts towards both limits each time that it is included.
 const MAX_FILES: usize = 50_000;
@@ -32,6 +32,7 @@ pub(crate) struct Reader {
     pub(crate) has_master: bool,
     pub(crate) has_unresolved_address: bool,
     pub(crate) limited_backend_ports: BTreeSet<u16>,
+    pub(crate) pools: Pools,
     pub(crate) unknown: Vec<String>,
     files_read: usize,
     bytes_read: usize,

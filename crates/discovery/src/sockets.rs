@@ -64,6 +64,7 @@ fn frontend(address: SocketAddr, is_udp: bool, declared: &[Declared]) -> Option<
         }
         merged.purpose = merged.purpose.min(frontend.purpose);
         merged.tls |= frontend.tls;
+        merged.pools.extend(frontend.pools.iter().cloned());
         merged.proxy_protocol |= frontend.proxy_protocol;
         merged.ipv6_only &= frontend.ipv6_only;
         merged.sites.extend(frontend.sites.iter().cloned());

@@ -10,7 +10,7 @@ pub(in crate::cli) fn document(partial: &Value) -> StatusDocument {
         &mut status,
         json!({"cluster": "-", "node": "-", "links": [], "version": "-", "boot": "", "standing": "-", "muted_ms": 0,
         "digest": "-", "reboot_warnings": [], "groups": [], "pending": [], "peers": [], "checks": [], "preflight": {},
-        "alarms": [], "cloud": "", "remarks": [], "site_warnings": [], "bridges": [], "drains": []}),
+        "alarms": [], "cloud": "", "remarks": [], "site_warnings": [], "ignored_facts": [], "bridges": [], "drains": []}),
     );
     fill(
         &mut status["preflight"],

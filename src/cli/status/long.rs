@@ -46,6 +46,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     short::write_warnings(text, status)?;
     writeln!(text)?;
     super::tested::write(text, &status.groups)?;
+    super::tested::write_ignored(text, &status.ignored_facts)?;
     if let Some(lvs) = &status.lvs {
         write_lvs(text, lvs)?;
     }

@@ -88,6 +88,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
     // A small window shows only the beginning, so the most urgent notes come first.
     let mut notes = String::new();
     super::tested::write(&mut notes, groups)?;
+    super::tested::write_ignored(&mut notes, &status.ignored_facts)?;
     write_alarms(&mut notes, status)?;
     write_peer_alarms(&mut notes, &status.peers, &status.alarms)?;
     write_notes(&mut notes, status)?;

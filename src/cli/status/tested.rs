@@ -7,6 +7,13 @@ use vipward_core::RoleName;
 
 use crate::cli::style::{BAD, FAINT, GOOD};
 
+pub(super) fn write_ignored(page: &mut String, facts: &[String]) -> fmt::Result {
+    if facts.is_empty() {
+        return Ok(());
+    }
+    writeln!(page, "not compared: {} (`site.ignore`)", facts.join(", "))
+}
+
 pub(super) fn write(page: &mut String, groups: &[GroupDocument]) -> fmt::Result {
     let label =
         |names: &str| if groups.len() > 1 { format!("site of {names}") } else { "site".to_owned() };

@@ -5,19 +5,18 @@
 //! a file or a certificate has changed since the last reload, `sudo vipward wait` runs the load balancer's own test,
 //! which must pass.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::time::timeout;
 use vipward_admin::api::{Client, ClientError};
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::{Load, LoadedBy, Locator};
+use vipward_manifest::{LoadedBy, Locator};
 use vipward_sys::terminal::printable;
 
 use super::conditions::{Condition, Unmet};
 use crate::site::validation::ConfigTest;
-use crate::site::{error_log, file_list, may_need_reload};
+use crate::site::{error_log, file_list, has_changed_since_load, may_need_reload};
 
 pub(super) async fn unmet(client: &Client, time_limit: Duration) -> Option<Unmet> {
     let message = match timeout(time_limit, problem(client)).await {
@@ -66,22 +65,8 @@ async fn problem(client: &Client) -> Result<Option<String>, ClientError> {
 
 /// Whether a file that a reload reads is newer than the last reload, even if it is not compared.
 fn has_newer_files(balancer: &Balancer) -> bool {
-    let Some(loaded_at) = Load::latest(balancer.pid).map(Load::over_by) else { return false };
-    let is_newer = |path: &Path| changed_at(path).is_some_and(|at| at > loaded_at);
-
-    balancer.files.parsed.iter().chain(&balancer.files.certificates).any(|path| {
-        let mut entries = path.read_dir().into_iter().flatten().flatten();
-        is_newer(path) || entries.any(|entry| is_newer(&entry.path()))
-    })
-}
-
-/// Unlike the modification time, the change time is not preserved when a file is copied.
-fn changed_at(path: &Path) -> Option<SystemTime> {
-    let metadata = path.metadata().ok()?;
-    let (seconds, nanoseconds) =
-        (metadata.ctime().try_into().ok()?, metadata.ctime_nsec().try_into().ok()?);
-
-    SystemTime::UNIX_EPOCH.checked_add(Duration::new(seconds, nanoseconds))
+    has_changed_since_load(balancer, &balancer.files.parsed)
+        || has_changed_since_load(balancer, &balancer.files.certificates)
 }
 
 /// Lets the load balancer test its files, if the caller may run a program as its user.

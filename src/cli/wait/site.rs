@@ -11,8 +11,8 @@ use vipward_admin::api::{CheckFinding, Client, FindingSeverity};
 
 use super::conditions::{ALLOW_ERRORS_HINT, Condition, Unmet};
 
-/// Allows for two requests with the longest `probe.timeout`, even if `--timeout` expires first.
-const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// Allows for the daemon's time limits for the pools and the server names, even if `--timeout` expires first.
+const TIME_LIMIT: Duration = Duration::from_secs(45);
 
 /// Returns the failed tests, and a note on each part of the site that was not tested.
 pub(super) async fn test(client: &Client) -> (Vec<Unmet>, Vec<String>) {

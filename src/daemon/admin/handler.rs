@@ -1,5 +1,6 @@
 //! Handles the requests of the admin API.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use vipward_aws::arbiter::Arbiter;
 use vipward_aws::ec2::Ec2;
 use vipward_cloud::AddressProvider;
 use vipward_config::Config;
-use vipward_core::{CheckEffect, CheckId, NodeId, Status, Timestamp};
+use vipward_core::{CheckEffect, CheckId, Fact, NodeId, Status, Timestamp};
 use vipward_host::checks::{FailureReasons, expiry_time};
 use vipward_host::consistency::{ConsistencyChecker, DiffReader};
 use vipward_host::kernel::AnnouncedAddresses;
@@ -71,6 +72,7 @@ pub(crate) struct AdminHandler {
     pub(crate) probes: watch::Receiver<crate::daemon::site::vip_probe::ProbeResults>,
     pub(crate) bridge: watch::Receiver<BridgeStatus>,
     pub(crate) survey: crate::daemon::site::certificate_watch::SurveyProgress,
+    pub(crate) facts: crate::daemon::site::facts::FactProgress,
     pub(crate) running_sync: tokio::sync::Mutex<Option<super::sync::RunningSync>>,
     /// When the last preflight ended.
     pub(crate) preflight_at: Mutex<Option<Timestamp>>,
@@ -105,6 +107,13 @@ impl AdminHandler {
         let (reply, refusals) = oneshot::channel();
         self.core.send(CoreRequest::Refusals(config, reply)).await.ok()?;
         refusals.await.ok()
+    }
+
+    /// Returns the pools and ports on which the nodes disagree.
+    pub(crate) async fn disputed_facts(&self) -> BTreeSet<Fact> {
+        let (reply, facts) = oneshot::channel();
+        let _ = self.core.send(CoreRequest::DisputedFacts(reply)).await; // The daemon may be stopping.
+        facts.await.unwrap_or_default()
     }
 
     /// Records that a preflight check has just finished.
@@ -166,6 +175,7 @@ impl AdminHandler {
             .reboot_warnings
             .extend(crate::daemon::reload::unloaded_file::warning(self, &document.node));
         let warnings = self.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).all();
+        document.ignored_facts.clone_from(&config.ignored_facts);
         document.site_warnings.extend(warnings);
         document.site_warnings.extend(config.lvs.iter().flat_map(|lvs| lvs.defects.clone()));
         document.site_warnings.extend(site::limited_checks_warning(
@@ -302,8 +312,13 @@ impl AdminHandler {
     /// Tests this node's own load balancer for `vipward wait`.
     async fn test_site(&self) -> Vec<CheckFinding> {
         let config = Arc::clone(&self.config.borrow());
-        let (mut findings, certificates) =
-            tokio::join!(site::probe::findings(&config, self.me), self.survey.findings(self));
+        let (mut findings, certificates, (facts, added_names)) = tokio::join!(
+            site::probe::findings(&config, self.me),
+            self.survey.findings(self),
+            self.facts.findings(&config)
+        );
+        findings.extend(self.test_names(&config, &added_names).await);
+        findings.extend(facts);
         findings.extend(site::probe::untested_warning(&config, self.me));
         findings.extend(certificates);
 

@@ -5,7 +5,7 @@
 //! core can have in flight. Closing a permit must precede a resignation, so the loop allows it a few milliseconds, and
 //! then continues with [`HeldOutputs`].
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, oneshot};
 use vipward_cloud as cloud;
 use vipward_core::{
     ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillCommand, Event, EventKind, Explanation,
-    GroupId, HeldOutputs, Input, KernelState, Node, NodeId, OperatorId, OperatorResult, Output,
-    Permit, Presence, Status, Switchover, Timestamp,
+    Fact, GroupId, HeldOutputs, Input, KernelState, Node, NodeId, OperatorId, OperatorResult,
+    Output, Permit, Presence, Status, Switchover, Timestamp,
 };
 use vipward_host::consistency;
 use vipward_host::kernel::{AnnouncedAddresses, PermitThread};
@@ -34,6 +34,8 @@ pub(crate) enum CoreRequest {
     Status(oneshot::Sender<Status>),
     /// Explains the effect of each possible failure on a group. The reply is `None` if the group does not exist.
     Explain(GroupId, oneshot::Sender<Option<Explanation>>),
+    /// Returns the pools and ports on which the nodes disagree.
+    DisputedFacts(oneshot::Sender<BTreeSet<Fact>>),
     /// Runs an operator command. The reply has no time limit.
     Operator(Command, oneshot::Sender<OperatorResult>),
     /// Returns the core's reasons for rejecting a configuration now, one sentence each. Empty if it is acceptable.
@@ -159,6 +161,10 @@ impl EventLoop {
             }
             CoreRequest::Explain(group, reply) => {
                 let _ = reply.send(self.node.explain(group, clock::now())); // As above.
+                None
+            }
+            CoreRequest::DisputedFacts(reply) => {
+                let _ = reply.send(self.node.disputed_facts()); // As above.
                 None
             }
             CoreRequest::Operator(command, reply) => {

@@ -61,7 +61,7 @@ async fn report_certificate_files(handler: &AdminHandler, inputs: &mpsc::Sender<
     }
 }
 
-/// Omits a file that is named after this node, because its clients never arrive at a peer.
+/// Omits a file that is named after this node, because its clients never arrive at a peer, or after an ignored name.
 fn certificate_files(handler: &AdminHandler) -> Vec<Arc<str>> {
     let balancer = handler.reasons.balancer();
     let Some(balancer) =
@@ -70,10 +70,12 @@ fn certificate_files(handler: &AdminHandler) -> Vec<Arc<str>> {
         return Vec::new();
     };
 
-    let own_names = site::certificates::own_host_names(&handler.config.borrow(), handler.me);
+    let config = Arc::clone(&handler.config.borrow());
+    let own_names = site::certificates::own_host_names(&config, handler.me);
     let is_shared = |path: &&PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         !own_names.contains(&site::certificates::first_label(&name))
+            && !site::certificates::ignored_names(&config).any(|ignored| name.starts_with(ignored))
     };
     let shared = balancer.files.listed_certificates.iter().filter(is_shared);
     shared.map(|path| printable(&path.to_string_lossy()).into()).collect()

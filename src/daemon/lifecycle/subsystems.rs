@@ -169,6 +169,7 @@ impl Subsystems {
             run_checks: outputs.run_checks,
             site_warnings: Mutex::default(),
             survey: crate::daemon::site::certificate_watch::SurveyProgress::default(),
+            facts: crate::daemon::site::facts::FactProgress::default(),
             unloaded_file: Mutex::default(),
         });
         context.spawn(crate::daemon::reload::unloaded_file::watch(Arc::clone(&handler)));

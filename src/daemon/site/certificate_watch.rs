@@ -101,6 +101,7 @@ impl SurveyProgress {
 struct Subject {
     listeners: Vec<Listener>,
     checks: Vec<Check>,
+    ignored: Vec<String>,
     load: Option<Load>,
 }
 
@@ -151,6 +152,7 @@ impl CertificateWatch {
         let subject = Subject {
             listeners: balancer.all_listeners().cloned().collect(),
             checks: config.checks_of(self.handler.me).cloned().collect(),
+            ignored: config.ignored_facts.clone(),
             load: latest_load(&self.handler).await,
         };
         Some((balancer, subject))
@@ -200,6 +202,7 @@ impl CertificateWatch {
         let mut survey = certificates::survey(balancer, &destinations, checks, turns).await;
 
         certificates::own_host_names(&config, me).iter().for_each(|host| survey.omit_host(host));
+        certificates::ignored_names(&config).for_each(|name| survey.omit_name(name));
         survey
     }
 

@@ -30,6 +30,7 @@ pub(crate) fn spawn(context: &Context, handler: &Arc<AdminHandler>, metrics: &Me
     let discovered = Arc::clone(&handler.survey.wake);
     let certificates = CertificateWatch { handler: Arc::clone(handler), latest: publish };
     context.spawn(certificates.run());
+    context.spawn(super::facts::FactWatch::new(Arc::clone(handler), context.inputs.clone()).run());
     context.spawn(super::discovery::serve_rediscovery(Arc::clone(handler)));
     context.spawn(crate::daemon::host::facts::report(Arc::clone(handler), context.inputs.clone()));
     context.spawn(super::input_watch::watch(Arc::clone(handler), context.inputs.clone()));

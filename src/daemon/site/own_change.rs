@@ -1,13 +1,17 @@
 //! Tests a standby's change at once, so that neither `vipward wait` nor a trial with clients relies on older results.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use vipward_admin::api::CheckFinding;
+use vipward_config::Config;
 use vipward_core::{ChangedSide, CheckEffect, CheckId, RoleName, Status};
 use vipward_sys::clock;
 
 use super::certificate_watch::RELOAD_OVERLAP;
 use crate::daemon::admin::handler::AdminHandler;
+use crate::site;
 
 /// Allows for a check's turn on a listener that counts connections.
 const RUN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -27,6 +31,22 @@ impl AdminHandler {
 
         let failure = self.failures_of_change().await.into_iter().next();
         failure.map_or(Ok(()), |failure| Err(format!("{failure}; correct or undo the change")))
+    }
+
+    /// Requests each server name of the groups for which this node is a standby. The last reload has `added` some.
+    pub(crate) async fn test_names(
+        &self,
+        config: &Config,
+        added: &BTreeSet<String>,
+    ) -> Vec<CheckFinding> {
+        let Some((status, balancer)) = self.status().await.zip(self.reasons.balancer()) else {
+            return Vec::new();
+        };
+
+        let standby_groups = status.groups.iter().filter(|group| group.role == RoleName::Backup);
+        let masters: Vec<_> =
+            standby_groups.filter_map(|group| Some((group.group.index(), group.master?))).collect();
+        site::names::findings(config, self.me, balancer, &masters, added).await
     }
 
     /// Runs the weighted checks, if this standby has a change and the master passes them. They may be the only ones that

@@ -118,6 +118,11 @@ pub(crate) fn own_host_names(config: &Config, me: NodeId) -> Vec<String> {
     ["localhost", &host].into_iter().chain(node).map(first_label).collect()
 }
 
+/// The server names in `site.ignore`.
+pub(crate) fn ignored_names(config: &Config) -> impl Iterator<Item = &str> {
+    config.ignored_facts.iter().filter_map(|fact| fact.strip_prefix("name:"))
+}
+
 pub(crate) fn first_label(host: &str) -> String {
     host.split('.').next().unwrap_or_default().to_ascii_lowercase()
 }
@@ -208,6 +213,15 @@ impl Survey {
     pub(crate) fn omit_host(&mut self, host: &str) {
         let starts = ['.', ' '].map(|next| format!("for {}{next}", first_label(host)));
         self.results.retain(|label, _| !starts.iter().any(|start| label.starts_with(start)));
+    }
+
+    /// Withholds the results for a name that differs between the nodes on purpose.
+    pub(crate) fn omit_name(&mut self, name: &str) {
+        let start = format!("for {name} ");
+        self.results.retain(|label, _| !label.starts_with(&start));
+        self.expired
+            .iter_mut()
+            .for_each(|labels| labels.retain(|label| !label.starts_with(&start)));
     }
 
     /// Makes the results that the nodes compare unknown, because the load balancer may have loaded other certificates.

@@ -13,6 +13,7 @@ mod http;
 mod local;
 mod lvs;
 mod prevention;
+mod site;
 mod webhooks;
 
 use std::net::SocketAddr;
@@ -28,6 +29,7 @@ pub(super) use lvs::*;
 pub(super) use prevention::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+pub(super) use site::*;
 pub(super) use webhooks::*;
 
 use super::scalars::{Command, Grace, HumanDuration, Kind};
@@ -70,6 +72,9 @@ pub(super) struct RawConfig {
     #[schemars(length(max = 64))]
     #[schemars(extend("x-change" = "reload"))]
     pub checks: Vec<RawCheck>,
+    /// The comparison of the pools, ports and server names that the load balancers can serve.
+    #[schemars(extend("x-change" = "reload"))]
+    pub site: RawSite,
     /// The files, command output and package versions that are compared between nodes. On the master, these items form
     /// the reference configuration. A standby that differs has drifted or is quarantined.
     #[schemars(extend("x-change" = "reload"))]
@@ -115,6 +120,7 @@ impl Default for RawConfig {
             limits: RawLimits::default(),
             arbiter: None,
             checks: Vec::new(),
+            site: RawSite::default(),
             consistency: None,
             lvs: None,
             prevention: RawPrevention::default(),

@@ -15,6 +15,7 @@ mod lvs_services;
 mod nodes;
 mod prevention;
 mod reserved;
+mod site;
 mod webhooks;
 
 use std::time::Duration;
@@ -46,6 +47,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
     let webhooks = webhooks::webhooks(raw, diagnostics);
     let consistency = consistency_section::consistency(raw, diagnostics);
     let lvs = lvs::lvs(raw, &nodes, &groups, diagnostics);
+    let ignored_facts = site::ignored_facts(&raw.site, diagnostics);
     let prevention = prevention::prevention(&raw.prevention, diagnostics);
     let drills = drills::drills(raw.drills.as_ref(), &groups, diagnostics);
     let cloud = cloud(&raw.cloud, &groups, diagnostics);
@@ -83,6 +85,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         arbiter,
         limits: Limits { moves_per_hour: raw.limits.moves_per_hour, repairs: raw.limits.repairs },
         checks,
+        ignored_facts,
         consistency: consistency.unwrap_or_default().with_table_of(lvs.as_ref()),
         lvs,
         prevention,

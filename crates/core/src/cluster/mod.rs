@@ -12,6 +12,7 @@ pub(crate) mod consistency;
 pub(crate) mod degradation;
 mod drill_pages;
 pub(crate) mod electorate;
+pub(crate) mod facts;
 pub(crate) mod health;
 pub(crate) mod join;
 pub(crate) mod leases;

@@ -95,6 +95,7 @@ impl Group {
                 .failure
                 .as_ref()
                 .map(|failure| Arc::clone(&failure.description)),
+            lost_facts: shared.lost_facts(self.id),
             has_yielded: self.has_yielded_by_comparison(shared),
             last_move: last_move.map(|(term, _)| ComparativeMove { term, pause_left }),
         }
@@ -187,6 +188,28 @@ impl Group {
         is_better.then(|| failure_of(&[(config, check)]))
     }
 
+    /// The lost pool for which the last master should leave the group to `peer`. Unlike a failing check, a pool does not
+    /// make the status `DOWN`, so it counts only if it moves the group (rule: lost fact).
+    #[fault(LostPoolIgnored = None)]
+    fn pool_lost_against(&self, shared: &Shared, peer: NodeId) -> Option<CheckFailure> {
+        let me = shared.config.me;
+        let pool = shared.lost_facts(self.id).into_iter().find(|fact| {
+            shared.facts.justifies_move(fact) && shared.fact_passed_at(peer, fact).is_some()
+        })?;
+
+        let is_better = self.was_elected_last(me)
+            && self.comparison.pause_left(shared.now).is_zero()
+            && shared.run_same_configuration(me, peer)
+            && !shared.fails_reachable_pool(peer, self.id)
+            && self.accepts_connections(shared, peer)
+            && self.check_failing_only_on(shared, peer, me).is_none();
+        is_better.then(|| CheckFailure {
+            checks: vec![pool.to_string().into()],
+            is_unrunnable: false,
+            description: format!("{pool} (no server is reachable)").into(),
+        })
+    }
+
     /// Updates the comparison. Returns the failure for which this node must leave the group to a standby.
     ///
     /// The last master's passes make no standby unhealthy, so that the standby can replace it without delay.
@@ -223,9 +246,12 @@ impl Group {
         let is_only_changed_node = failures.iter().any(has_only_changed);
         self.comparison.is_only_changed_node = is_only_changed_node;
 
-        let decisive = failures.into_iter().find(|(peer, _)| {
-            self.sheds_clients(shared)
-                && !self.was_elected_last(*peer)
+        let of_checks = failures.into_iter().filter(|_| self.sheds_clients(shared));
+        let of_pools = self
+            .standbys(shared, Some(me))
+            .filter_map(|peer| Some((peer, self.pool_lost_against(shared, peer)?)));
+        let decisive = of_checks.chain(of_pools).find(|(peer, _)| {
+            !self.was_elected_last(*peer)
                 && self.can_take_all_vips(shared, *peer)
                 && !shared.is_about_to_leave(*peer)
         });

@@ -11,6 +11,7 @@ use crate::cluster::shared::Shared;
 use crate::election::group::Group;
 use crate::protocol::certificate::CertificateState;
 use crate::protocol::comparison::CheckReport;
+use crate::protocol::facts::Fact;
 use crate::protocol::history::ChangedSide;
 use crate::protocol::types::NodeId;
 
@@ -23,6 +24,10 @@ pub(crate) enum Defect {
     Certificate(Arc<str>, CertificateState),
     /// This file is missing from a directory of certificates.
     CertificateFile(Arc<str>),
+    /// No server of the pool with this name is reachable.
+    Pool(Arc<str>),
+    /// The other node cannot connect to this client port.
+    Port(u16),
     /// The heartbeat link on a VIP's interface is down (rule: lost link).
     Link,
     /// A weighted check is not passing, even if it only reports.
@@ -42,6 +47,12 @@ impl fmt::Display for Defect {
             }
             Self::CertificateFile(path) => write!(formatter, "lacks the certificate {path}"),
             Self::Certificate(name, _) => write!(formatter, "has an expired certificate ({name})"),
+            Self::Pool(name) => {
+                write!(formatter, "reaches no server of pool {name}, which a peer reaches")
+            }
+            Self::Port(port) => {
+                write!(formatter, "accepts no connections to port {port}, which is open on a peer")
+            }
             Self::WeightedCheck => formatter.write_str("is not passing a weighted check"),
             Self::Link => formatter.write_str("reaches no peer through the VIP's interface"),
         }
@@ -64,8 +75,37 @@ impl Group {
         };
         let file =
             || shared.certificate_file_missing_on(standby, master).map(Defect::CertificateFile);
+        let fact = || self.fact_lost_on(shared, standby, master);
 
-        has_lost_link.then_some(Defect::Link).or_else(check).or_else(certificate).or_else(file)
+        let link = has_lost_link.then_some(Defect::Link);
+        link.or_else(check).or_else(certificate).or_else(file).or_else(fact)
+    }
+
+    /// A pool or a port that `node` has lost, and `other` has not (rule: lost fact).
+    #[fault(PlannedMoveIgnoresFacts = None)]
+    pub(crate) fn fact_lost_on(
+        &self,
+        shared: &Shared,
+        node: NodeId,
+        other: NodeId,
+    ) -> Option<Defect> {
+        let of_other = self.comparison_of(shared, other).lost_facts;
+        let pool =
+            self.comparison_of(shared, node).lost_facts.into_iter().find_map(|fact| match &fact {
+                Fact::Pool(name) if !of_other.contains(&fact) => {
+                    Some(Defect::Pool(Arc::clone(name)))
+                }
+                Fact::Pool(_) | Fact::Port { .. } => None,
+            });
+
+        pool.or_else(|| {
+            of_other.iter().find_map(|fact| match fact {
+                Fact::Port { port, node: tested } if **tested == *shared.config.name(node) => {
+                    Some(Defect::Port(*port))
+                }
+                Fact::Pool(_) | Fact::Port { .. } => None,
+            })
+        })
     }
 
     /// A defect that the load balancer's files can cause.

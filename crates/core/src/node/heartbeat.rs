@@ -157,6 +157,7 @@ impl Node {
             lease_limit: self.shared.lease_limit(),
             expired_certificates: self.shared.certificates.expired.clone(),
             handshakes: self.shared.reported_handshakes(),
+            facts: self.shared.reported_facts(),
             certificate_files: self.shared.certificate_files_of(self.shared.config.me),
             host_facts: self.shared.host_facts.clone(),
             has_unreadable_entries: self.shared.has_unreadable_entries(self.shared.config.me),

@@ -30,6 +30,7 @@ use self::commands::PendingAdmission;
 pub use self::text::reload::CHANGES_ARBITER;
 use crate::cluster::commands::Forward;
 use crate::cluster::commands::ReplyTarget;
+use crate::cluster::facts::Facts;
 use crate::cluster::health::{after_reload, brief};
 use crate::cluster::peer::ContactKind;
 use crate::cluster::shared::{Cx, Shared};
@@ -40,6 +41,7 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
 use crate::protocol::event::{Event, EventKind};
+use crate::protocol::facts::Fact;
 use crate::protocol::input::{Input, PersistentState};
 use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, CheckId, Timestamp};
@@ -170,6 +172,8 @@ impl Node {
             Input::ComparativeResult { check, outcome, took } => {
                 self.on_comparative_result(check, outcome, took, out);
             }
+            Input::Facts(plan) => self.shared.facts = Facts::new(&plan),
+            Input::FactResult { fact, passed, took } => self.shared.record_fact(fact, passed, took),
             Input::ExpiredCertificates(names) => {
                 self.shared.certificates.set_expired(names.as_deref())
             }
@@ -283,6 +287,12 @@ impl Node {
             Input::NextContents(contents) => self.shared.next_contents = Some(contents),
             Input::Stop => self.on_stop(now, out),
         }
+    }
+
+    /// The pools and ports on which the nodes disagree. They should be tested every second.
+    #[must_use]
+    pub fn disputed_facts(&self) -> std::collections::BTreeSet<Fact> {
+        self.shared.disputed_facts()
     }
 
     fn on_comparative_result(

@@ -170,6 +170,7 @@ impl Node {
             (!has_sound_standby).then_some(Risk::WeakerStandby { next }),
             self.has_alarm(master, AlarmName::LvsTooFew).then_some(Risk::TooFewServers),
             bad_certificate.map(|_| Risk::BadCertificate { next }),
+            group.fact_lost_on(shared, master, next).map(|_| Risk::LostFact { next }),
             group.healthier_standby(shared, master).map(|to| Risk::FailoverDue { to }),
         ];
         risks.into_iter().flatten().min_by_key(|risk| Reverse(risk.clearance()))

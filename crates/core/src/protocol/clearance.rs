@@ -39,6 +39,7 @@ impl Risk {
             // Waiting cannot end these risks, and the change that is being rolled out may be their remedy.
             Self::SingleBalancer
             | Self::BadCertificate { .. }
+            | Self::LostFact { .. }
             | Self::FailoverDue { .. }
             | Self::TooFewServers => Clearance::Granted,
             Self::WeakerStandby { .. } => Clearance::AwaitsChecks,

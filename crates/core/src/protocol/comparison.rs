@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::protocol::facts::Fact;
 use crate::protocol::response::AcceptedStatus;
 use crate::protocol::types::Term;
 
@@ -85,6 +86,8 @@ pub struct ComparisonReport {
     pub checks: Vec<CheckReport>,
     /// The check that counts against the sender, with a short reason.
     pub failure: Option<Arc<str>>,
+    /// The group's facts that fail in the sender's tests, and pass in a peer's.
+    pub lost_facts: Vec<Fact>,
     /// Whether such a check made the sender give the group to the current master, and its files are still the same.
     pub has_yielded: bool,
     /// Every node repeats this, so that a restarted master learns it again.

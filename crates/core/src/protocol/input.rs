@@ -14,6 +14,7 @@ use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
 use crate::protocol::discovered_inputs::DiscoveredInputs;
 use crate::protocol::drill::DrillCommand;
+use crate::protocol::facts::{Fact, FactPlan};
 use crate::protocol::history::ChangeHistory;
 use crate::protocol::host_facts::HostFacts;
 use crate::protocol::message::{Answer, Request};
@@ -143,6 +144,17 @@ pub enum Input {
         /// The result of this run.
         outcome: RunOutcome,
         /// The duration of this run.
+        took: Duration,
+    },
+    /// The load balancer's pools and ports have been derived again. All earlier results are void.
+    Facts(Arc<FactPlan>),
+    /// A pool or a port was tested once.
+    FactResult {
+        /// The tested fact.
+        fact: Fact,
+        /// `None` if the test has shown nothing.
+        passed: Option<bool>,
+        /// The duration of the test.
         took: Duration,
     },
     /// The load balancer's expired certificates, under names that are the same on every node; `None` if they are unknown.

@@ -13,6 +13,7 @@ use crate::protocol::check_failure::CheckFailure;
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::comparison::ComparisonReport;
 use crate::protocol::discovered_inputs::DiscoveredInputs;
+use crate::protocol::facts::FactReport;
 use crate::protocol::history::{ChangedSide, Revision};
 use crate::protocol::host_facts::HostFacts;
 use crate::protocol::reference::{Admission, Exception, Reference};
@@ -99,6 +100,8 @@ pub struct Heartbeat {
     pub expired_certificates: Option<Arc<[Arc<str>]>>,
     /// The sender's bad results, and those that are better than a peer's.
     pub handshakes: Handshakes,
+    /// The sender's failing pools and ports, and its passes of those that fail on a peer.
+    pub facts: Vec<FactReport>,
     /// The files in the sender's certificate directories; `None` if it has none, or they are unknown.
     pub certificate_files: Option<CertificateFiles>,
     /// What the sender reports about its host.

@@ -14,6 +14,7 @@ pub(crate) mod config;
 pub(crate) mod discovered_inputs;
 pub(crate) mod drill;
 pub(crate) mod event;
+pub(crate) mod facts;
 pub(crate) mod history;
 pub(crate) mod host_facts;
 pub(crate) mod input;

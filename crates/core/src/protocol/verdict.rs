@@ -229,6 +229,11 @@ pub enum Risk {
         /// The standby that would take over.
         next: NodeId,
     },
+    /// The master has lost a pool or a port that the standby has.
+    LostFact {
+        /// The standby that would take over.
+        next: NodeId,
+    },
     /// An LVS service on the master has too few usable real servers.
     TooFewServers,
     /// Some workers of the master's load balancer have stalled, but its check has not failed yet.

@@ -63,6 +63,23 @@ fn provoke(risk: Risk) -> Net {
             net.input(A, Input::ExpiredCertificates(Some(vec!["shop:443".into()])));
             net.input(B, Input::ExpiredCertificates(Some(Vec::new())));
         }
+        Risk::LostFact { .. } => {
+            let fact = Fact::Pool("local".into());
+            let scope = FactScope { groups: vec![WEB], is_local: true };
+            let plan = std::sync::Arc::new(FactPlan::from([(fact.clone(), scope)]));
+            [A, B].into_iter().for_each(|node| net.input(node, Input::Facts(plan.clone())));
+            for node in [A, B].repeat(10) {
+                net.input(
+                    node,
+                    Input::FactResult {
+                        fact: fact.clone(),
+                        passed: Some(node == B),
+                        took: millis(1),
+                    },
+                );
+                net.run(H);
+            }
+        }
         Risk::TooFewServers => {
             let problems = vec!["one server is up".into()];
             net.input(A, Input::Problems { with: AlarmName::LvsTooFew, problems });
@@ -98,6 +115,7 @@ fn status_warns_against_a_stop_for_exactly_the_risks_that_block_wait() {
         (Risk::SingleBalancer, false),
         (Risk::FailoverDue { to: B }, false),
         (Risk::BadCertificate { next: B }, false),
+        (Risk::LostFact { next: B }, false),
         (Risk::TooFewServers, false),
     ] {
         let mut net = provoke(risk);

@@ -446,6 +446,7 @@ impl Rig {
             has_unreadable_entries: false,
             discovered_inputs: None,
             handshakes: [].into(),
+            facts: Vec::new(),
             shared: beat.shared,
             reference: self.reference,
             admissions: beat.admissions,

@@ -152,6 +152,9 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                             pause_left: rng.d(),
                         }),
                         checks: Vec::new(),
+                        lost_facts: Vec::from_iter(
+                            rng.b().then(|| vipward_core::Fact::Pool("app".into())),
+                        ),
                     },
                     hold: rng.hold(),
                 })
@@ -174,6 +177,10 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 peers_by_link: Vec::new(),
                 lacks_arbiter: false,
                 lease_limit: rng.reference().map(|_| rng.d()),
+                facts: vec![vipward_core::FactReport {
+                    fact: vipward_core::Fact::Pool("app".into()),
+                    pass_age: Some(rng.d()),
+                }],
                 handshakes: [("site".into(), vipward_core::CertificateState::Wrong)].into(),
                 expired_certificates: rng.b().then(|| ["site.crt".into()].into()),
                 host_facts: vipward_core::HostFacts::default(),

@@ -1,5 +1,6 @@
 //! Locates the configuration of HAProxy from its command line, and reads it line by line.
 
+mod backends;
 mod paths;
 mod sections;
 mod stores;
@@ -123,6 +124,7 @@ impl Parser {
     }
 
     pub(crate) fn finish(self, reader: &mut Reader) {
+        reader.pools = self.sections.pools();
         reader.declared = self.sections.listeners(&self.paths.names, &self.paths.mapped_hosts);
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::backends::Backends;
 use crate::listener::Declared;
-use crate::{Frontend, HEALTH_LISTENER, Protocol, Purpose, Site, TlsServer};
+use crate::{Frontend, HEALTH_LISTENER, Pools, Protocol, Purpose, Site, TlsServer};
 
 /// The sections that inherit from `defaults`.
 const PROXIES: [&str; 3] = ["frontend", "listen", "backend"];
@@ -43,6 +44,8 @@ pub(super) struct Sections {
 #[derive(Clone, Default)]
 struct Section {
     kind: String,
+    name: String,
+    backends: Backends,
     /// The listeners, with only the settings of their own lines.
     binds: Vec<Declared>,
     /// The certificates of `ssl-f-use`, for the listeners that have none of their own.
@@ -79,6 +82,7 @@ impl Sections {
         self.has_cache |= matches!(words, ["http-request", "cache-use", ..]);
         if let Some(section) = self.all.last_mut() {
             section.line(words, certificates);
+            section.backends.line(words);
         }
     }
 
@@ -90,7 +94,12 @@ impl Sections {
             |limit: &u64| *limit > 0 && global_limit.is_none_or(|global| *limit < global);
 
         let mut listeners = Vec::new();
+        let pools = self.pools();
         for section in &self.all {
+            let own_pool = section.backends.pool().map(|_| &section.name);
+            let is_routed =
+                |name: &&String| own_pool == Some(*name) || section.backends.may_choose(name);
+
             for mut bind in section.binds.iter().cloned() {
                 let frontend = &mut bind.frontend;
                 if section.is_http && frontend.protocol == Protocol::Tcp {
@@ -108,6 +117,8 @@ impl Sections {
                     frontend.tls_servers.extend(hosts.map(|hosts| TlsServer::new(None, hosts)));
                 }
                 frontend.has_backend = section.has_backend();
+                frontend.pools = pools.keys().filter(is_routed).cloned().collect();
+                frontend.default_pool = section.backends.default.as_ref().or(own_pool).cloned();
                 frontend.has_cache = self.has_cache;
 
                 frontend.is_health_listener = section.is_health_listener;
@@ -126,6 +137,14 @@ impl Sections {
         listeners
     }
 
+    /// The backends that have servers. Those of a `peers` or `ring` section serve no clients.
+    pub(super) fn pools(&self) -> Pools {
+        let proxies = self.all.iter().filter(|section| PROXIES.contains(&section.kind.as_str()));
+        proxies
+            .filter_map(|section| Some((section.name.clone(), section.backends.pool()?)))
+            .collect()
+    }
+
     /// The sections whose rules may apply to the clients of `frontend`.
     fn with_backends<'a>(&'a self, frontend: &'a Section) -> impl Iterator<Item = &'a Section> {
         let backends = self.all.iter().filter(|section| section.kind == "backend");
@@ -140,6 +159,7 @@ impl Sections {
         let inherited = parent.and_then(|name| self.all.get(*self.defaults.get(name)?));
         let section = Section {
             kind: kind.to_owned(),
+            name: arguments.first().copied().unwrap_or_default().to_owned(),
             is_health_listener: arguments.first() == Some(&HEALTH_LISTENER),
             ..inherited.cloned().unwrap_or_default()
         };

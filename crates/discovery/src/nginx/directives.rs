@@ -1,11 +1,13 @@
 //! Interprets the directives of nginx that name a listener or a file, and ignores all others.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::certificates::Certificates;
 use super::routes::{Block, RouteReader, Routes};
 use super::syntax::{Statement, Statements};
+use super::upstreams::Upstreams;
 use crate::files::resolve;
 use crate::listener::Declared;
 use crate::reader::Reader;
@@ -48,6 +50,7 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
         parser.text(&format!("http {{ include {IMAGE_SITES}/*.conf; }}"));
     }
 
+    parser.reader.pools = parser.upstreams.finish();
     let http = Arc::new(parser.http);
     for Declared { frontend, .. } in &mut parser.reader.declared {
         frontend.counts_requests = parser.limits_requests;
@@ -102,6 +105,7 @@ struct Parser<'a> {
     certificates: Certificates,
     limits_requests: bool,
     http: Block,
+    upstreams: Upstreams,
 }
 
 /// The current `server` block.
@@ -117,6 +121,7 @@ struct Server {
     has_status_page: bool,
     has_content: bool,
     routes: RouteReader,
+    pools: BTreeSet<String>,
 }
 
 impl<'a> Parser<'a> {
@@ -131,6 +136,7 @@ impl<'a> Parser<'a> {
             certificates: Certificates::default(),
             limits_requests: false,
             http: Block::default(),
+            upstreams: Upstreams::default(),
         }
     }
 
@@ -162,6 +168,8 @@ impl<'a> Parser<'a> {
                     let name = words.first().cloned().unwrap_or_default();
                     if name == "server" {
                         self.server = Server::default();
+                    } else if name == "upstream" {
+                        self.upstreams.enter(words.get(1));
                     } else if name == "location" {
                         self.server.routes.enter_location(words.get(1..).unwrap_or_default());
                     }
@@ -185,8 +193,11 @@ impl<'a> Parser<'a> {
             "include" => self.include(first),
             _ if self.blocks.last().is_some_and(|it| TABLES.contains(&it.as_str())) => {}
             "listen" => self.server.listens.push(arguments.to_vec()),
-            "server" if self.blocks == ["http", "upstream"] => {
-                self.reader.limited_backend_ports.extend(limited_port(arguments))
+            "server" if self.blocks.last().is_some_and(|block| block == "upstream") => {
+                self.upstreams.add_server(arguments);
+                if self.blocks == ["http", "upstream"] {
+                    self.reader.limited_backend_ports.extend(limited_port(arguments));
+                }
             }
             "server_name" => self.server.names.extend_from_slice(arguments),
             "ssl" => self.server.tls = first == "on",
@@ -203,6 +214,7 @@ impl<'a> Parser<'a> {
                     Some("server" | "location") => self.server.routes.directive(name, arguments),
                     _ => {}
                 }
+                self.server.pools.extend(self.upstreams.directive(name, first));
                 self.output(name, first);
                 self.input(name, arguments);
             }
@@ -337,6 +349,7 @@ impl Server {
                 .collect(),
             tls_servers: vec![TlsServer { is_default, ..tls.clone() }],
             default_routes: routes.cloned(),
+            pools: self.pools.clone(),
             has_backend: routes.is_none() && self.has_content,
             is_health_listener: self.names.iter().any(|it| it == HEALTH_LISTENER),
             ..Frontend::default()

@@ -4,6 +4,7 @@ mod certificates;
 pub(crate) mod directives;
 pub(crate) mod routes;
 pub(crate) mod syntax;
+mod upstreams;
 
 use std::collections::BTreeMap;
 use std::fs::File;

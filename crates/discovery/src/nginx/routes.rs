@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use regex::RegexBuilder;
 
+use super::upstreams::pool_name;
+
 /// The modules that have both a `_pass` and a `_cache` directive.
 const CACHING_MODULES: [&str; 4] = ["proxy", "fastcgi", "uwsgi", "scgi"];
 
@@ -56,6 +58,8 @@ pub(super) struct Block {
     passes_upgrade: Option<bool>,
     /// The module that passes requests to a backend.
     module: Option<String>,
+    /// The name of that backend's pool.
+    pool: Option<String>,
     /// The named location or the script to which `try_files` or `index` leads.
     fallback: Option<String>,
     /// For each module, whether its cache is enabled.
@@ -126,7 +130,10 @@ impl Block {
                     arguments.iter().find(|word| word.starts_with('@') || word.contains(".php"));
                 self.fallback = handler.cloned().or(self.fallback.take());
             }
-            (module, "pass") => self.module = Some(module.to_owned()),
+            (module, "pass") => {
+                self.module = Some(module.to_owned());
+                self.pool = arguments.first().and_then(|target| pool_name(name, target));
+            }
             (module, "cache") if CACHING_MODULES.contains(&module) => {
                 self.caches.insert(module.to_owned(), arguments != ["off"]);
             }
@@ -152,16 +159,7 @@ impl Routes {
     /// The route of a request for `path`, which may have a query.
     #[must_use]
     pub fn of(&self, path: &str) -> Route {
-        let mut blocks = self.enclosing_blocks(path.split('?').next().unwrap_or(path));
-        if blocks
-            .first()
-            .is_some_and(|location| location.module.is_none() && location.returns.is_none())
-            && let Some(fallback) = blocks.iter().find_map(|block| block.fallback.as_deref())
-        {
-            let handler = fallback.split_inclusive(".php").next().unwrap_or(fallback);
-            let separator = if handler.starts_with(['/', '@']) { "" } else { "/" };
-            blocks = self.enclosing_blocks(&format!("{separator}{handler}"));
-        }
+        let mut blocks = self.handling_blocks(path);
 
         // The server's own `return` applies before a location is chosen.
         if let Some(route) =
@@ -187,6 +185,26 @@ impl Routes {
         } else {
             Route::Backend
         }
+    }
+
+    /// The pool of the location that handles `path`.
+    pub(crate) fn pool(&self, path: &str) -> Option<&str> {
+        self.handling_blocks(path).first()?.pool.as_deref()
+    }
+
+    /// Like [`Self::enclosing_blocks`], after an internal redirect by `try_files` or `index`.
+    fn handling_blocks(&self, path: &str) -> Vec<&Block> {
+        let mut blocks = self.enclosing_blocks(path.split('?').next().unwrap_or(path));
+        if blocks
+            .first()
+            .is_some_and(|location| location.module.is_none() && location.returns.is_none())
+            && let Some(fallback) = blocks.iter().find_map(|block| block.fallback.as_deref())
+        {
+            let handler = fallback.split_inclusive(".php").next().unwrap_or(fallback);
+            let separator = if handler.starts_with(['/', '@']) { "" } else { "/" };
+            blocks = self.enclosing_blocks(&format!("{separator}{handler}"));
+        }
+        blocks
     }
 
     pub(crate) fn has_backend(&self) -> bool {

@@ -2,6 +2,7 @@ mod containers;
 mod files;
 mod parsers;
 mod patterns;
+mod pools;
 mod running;
 
 use std::fs;

@@ -8,5 +8,4 @@ mod request;
 pub use listener::Description;
 pub(crate) use listener::OBSERVATION_TIMEOUT;
 pub use observer::{Observer, Report};
-pub(crate) use request::is_local_error;
-pub use request::{RequestError, Response, send};
+pub use request::{RequestError, Response, is_local_error, send};

@@ -68,6 +68,7 @@ impl Response {
 }
 
 /// Whether the error concerns this host's resources, and is no evidence of the target's health.
-pub(crate) fn is_local_error(error: &io::Error) -> bool {
+#[must_use]
+pub fn is_local_error(error: &io::Error) -> bool {
     LOCAL_ERRORS.iter().any(|errno| is_errno(error, *errno))
 }

@@ -170,6 +170,7 @@ fn heartbeat(send: u64) -> Request {
         has_unreadable_entries: false,
         discovered_inputs: None,
         handshakes: [].into(),
+        facts: Vec::new(),
         shared: Digest([7; 32]),
         reference: None,
         admissions: Vec::new(),

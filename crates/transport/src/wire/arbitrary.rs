@@ -201,6 +201,7 @@ fn comparison(is_full: bool) -> vipward_core::ComparisonReport {
             success_age: Some(first_age),
         }],
         failure: Some("site (status 502)".into()),
+        lost_facts: vec![vipward_core::Fact::Pool("app".into())],
         has_yielded: true,
         last_move: Some(ComparativeMove { term: Term(7), pause_left }),
     };
@@ -259,6 +260,12 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     lease: reference.map(|_| Duration::from_millis(at % 1_000)),
                     lacks_arbiter: preflight_ok,
                     lease_limit: preflight_ok.then_some(up_for),
+                    facts: Vec::from_iter(preflight_reason.is_some().then(|| {
+                        vipward_core::FactReport {
+                            fact: vipward_core::Fact::Port { port: 443, node: "lb-b".into() },
+                            pass_age: Some(Duration::from_secs(1)),
+                        }
+                    })),
                     handshakes: preflight_reason
                         .iter()
                         .map(|name| (name.clone(), vipward_core::CertificateState::Wrong))

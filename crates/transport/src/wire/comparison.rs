@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipward_core::{CheckReport, ComparativeMove, ComparisonReport, Passes};
 
+use super::facts::{self, WireFact};
 use super::site::WireStatus;
 use super::{WireError, bounds, micros, sanitize_text};
 
@@ -17,6 +18,8 @@ pub(super) struct WireComparison {
     checks: Vec<WireCheck>,
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lost_facts: Vec<WireFact>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_yielded: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,6 +69,7 @@ impl WireComparison {
         (*report != ComparisonReport::default()).then(|| Self {
             checks: checks.collect(),
             failure: report.failure.as_deref().map(str::to_owned),
+            lost_facts: report.lost_facts.iter().map(WireFact::encode).collect(),
             has_yielded: report.has_yielded,
             last_move: report
                 .last_move
@@ -95,6 +99,7 @@ impl WireComparison {
         Ok(ComparisonReport {
             checks: checks.collect(),
             failure: self.failure.as_deref().map(sanitize_text),
+            lost_facts: facts::decode(&self.lost_facts).map(|report| report.fact).collect(),
             has_yielded: self.has_yielded,
             last_move: last_move.transpose()?,
         })

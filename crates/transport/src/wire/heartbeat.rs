@@ -16,6 +16,7 @@ use super::check_failure::WireFailure;
 use super::comparison::WireComparison;
 use super::consistency::{WireAdmission, WireInputs, WireReference};
 use super::election::WireWithdrawal;
+use super::facts::{self, WireFact};
 use super::site::{WireCertificateFiles, WireProbe};
 use super::{
     FromPeer, Names, WireError, WireStanding, bounds, digest, handshakes, micros, parse, priority,
@@ -78,6 +79,9 @@ pub(super) struct WireHeartbeat<'a> {
     /// The state of the certificate for each server name on which the nodes may differ.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     handshakes: BTreeMap<String, String>,
+    /// The sender's failing pools and ports, and its passes of those that fail on a peer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    facts: Vec<WireFact>,
     /// A summary of the files in the sender's certificate directories.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     certificate_files: Option<WireCertificateFiles>,
@@ -372,6 +376,7 @@ impl<'a> WireHeartbeat<'a> {
                 .as_ref()
                 .map(|names| names.iter().map(ToString::to_string).collect()),
             handshakes: handshakes::encode(&beat.handshakes),
+            facts: beat.facts.iter().map(WireFact::encode_report).collect(),
             certificate_files: beat.certificate_files.as_ref().map(WireCertificateFiles::encode),
             may_limit_probes: beat.host_facts.may_limit_probes,
             has_private_configuration: beat.host_facts.has_private_configuration,
@@ -435,6 +440,7 @@ impl<'a> WireHeartbeat<'a> {
                 names.iter().take(MAX_CERTIFICATES).map(|name| sanitize_text(name)).collect()
             }),
             handshakes: handshakes::decode(&self.handshakes),
+            facts: facts::decode(&self.facts).collect(),
             certificate_files: self.certificate_files.map(WireCertificateFiles::decode),
             host_facts: HostFacts {
                 may_limit_probes: self.may_limit_probes,

@@ -15,6 +15,7 @@ mod comparison;
 mod compat_tests;
 mod consistency;
 mod election;
+mod facts;
 #[cfg(test)]
 mod fuzz;
 mod handshakes;

@@ -128,6 +128,7 @@ impl StatusDocument {
                 .collect(),
             cloud: if around.is_simulated { "simulated" } else { "aws" }.to_owned(),
             remarks: around.remarks.to_vec(),
+            ignored_facts: Vec::new(),
             site_warnings: status.site_warnings.iter().map(ToString::to_string).collect(),
             lvs: around.lvs.clone().map(|lvs| lvs.with_progress(status, |node| around.name(node))),
             drill: status.drill.map(|drill| ActiveDrillDocument {

@@ -278,7 +278,7 @@ fn the_status_document_has_the_documented_format() {
         "preflight":{"ok":false,"checked_ms_ago":20411,"problems":["no credentials"],"unproven":[],"warnings":[]},
         "alarms":[{"name":"preflight","since":"2026-01-01T00:59:58.500Z","message":"no credentials",
             "severity":"ticket","explained":false,"group":null}],
-        "cloud":"aws","remarks":["no file matches `/etc/ngnix/*`"],"site_warnings":[],
+        "cloud":"aws","remarks":["no file matches `/etc/ngnix/*`"],"site_warnings":[],"ignored_facts":[],
         "lvs":lvs,
         "bridges":[],"drains":[],"draining":null,
         "drill":null,

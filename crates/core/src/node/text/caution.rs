@@ -45,7 +45,10 @@ impl Node {
             AlarmName::LvsTable,
         ];
         let checks = group.comparison_of(shared, holder).checks;
-        let has_bad_certificate = |standby| shared.certificate_worse_on(holder, standby).is_some();
+        let is_better = |standby| {
+            shared.certificate_worse_on(holder, standby).is_some()
+                || group.fact_lost_on(shared, holder, standby).is_some()
+        };
 
         self.has_any_alarm(holder, &alarms)
             || self.is_stalled(group, holder)
@@ -54,7 +57,7 @@ impl Node {
                 .iter()
                 .any(|check| check.status.is_some_and(|status| status.is_unexpected_error()))
             || shared.probe_reports(group.id).any(|(_, report)| report.status().is_none())
-            || group.standbys(shared, Some(holder)).any(has_bad_certificate)
+            || group.standbys(shared, Some(holder)).any(is_better)
     }
 
     /// Whether a known problem may also keep the clients' packets from `holder`.

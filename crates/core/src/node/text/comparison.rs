@@ -37,6 +37,12 @@ impl Node {
                 "install the certificate with its full chain, or add a private CA to the system's trust store, and \
                  reload the load balancer"
             }
+            Defect::Pool(_) => {
+                "check that pool's addresses, and the firewalls on the way; list an intended difference in `site.ignore`"
+            }
+            Defect::Port(_) => {
+                "open that port in the firewalls; list an intended difference in `site.ignore`"
+            }
             Defect::CertificateFile(_) => "copy that file, and reload the load balancer",
             Defect::Certificate(..) => {
                 "install the renewed certificate, and reload the load balancer"

@@ -58,6 +58,9 @@ impl Node {
                             name(master)
                         )
                     }
+                    Risk::LostFact { next } => {
+                        format!("{serves}; a pool or a port fails there, but not on {}", name(next))
+                    }
                     Risk::BadCertificate { next } => format!(
                         "{serves}; a certificate is invalid there, but not on {}",
                         name(next)

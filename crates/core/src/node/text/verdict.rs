@@ -255,7 +255,7 @@ impl Node {
                 );
             }
             Risk::WeakerStandby { next } => self.on_weaker_node(group, next, holder, advice),
-            Risk::BadCertificate { next } => {
+            Risk::BadCertificate { next } | Risk::LostFact { next } => {
                 self.on_weaker_node(group, holder, next, advice);
                 advice
                     .add_remedy(self.advise_switchover("or ", group, holder, |node| node == next));

@@ -1,0 +1,190 @@
+//! Decides whether this node fails a fact that a peer passes (rule: lost fact).
+//!
+//! A site can have too many pools for a heartbeat. A node therefore reports only its failing facts, and its passes of the
+//! facts that fail on a peer, so a healthy cluster transmits none. Failing facts take turns until a peer contradicts one.
+//!
+//! A shared outage begins and ends between any two nodes' tests. A fact is therefore lost only if a peer has passed it
+//! in the middle of this node's failures: well after the first, and well before the latest.
+//!
+//! Ports are tested crosswise. A node's test of a peer's port is compared with that peer's test of the node's port, so
+//! a lost port is closed on the peer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use vipward_faults::fault;
+
+use crate::cluster::shared::Shared;
+use crate::protocol::facts::{Fact, FactPlan, FactReport, FactScope};
+use crate::protocol::types::{GroupId, NodeId, Timestamp};
+
+/// The limit on each kind of failing fact in a heartbeat: contradicted ones, and those whose turn it is.
+const MAX_REPORTED: usize = 16;
+/// How long a turn lasts, which leaves time for the peers to repeat their tests.
+const TURN: Duration = Duration::from_secs(5);
+/// How long after the first failure a peer must have passed.
+const LEAD: Duration = Duration::from_secs(2);
+/// How long after that pass the fact must still fail.
+const LAG: Duration = Duration::from_secs(1);
+
+/// This node's facts, and their results since the load balancer's last reload.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct Facts {
+    tests: BTreeMap<Fact, Tests>,
+    failing: BTreeSet<Fact>,
+    /// The failing facts that a peer has passed meanwhile.
+    lost: BTreeSet<Fact>,
+}
+
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+struct Tests {
+    scope: FactScope,
+    has_ever_passed: bool,
+    /// When the last test began, if it has passed.
+    passed_at: Option<Timestamp>,
+    /// When the first of the consecutive failed tests ended.
+    failing_since: Option<Timestamp>,
+    /// When this node first saw that a peer had passed during these failures.
+    contradicted_at: Option<Timestamp>,
+}
+
+impl Facts {
+    pub(crate) fn new(plan: &FactPlan) -> Self {
+        let untested = |scope: &FactScope| Tests { scope: scope.clone(), ..Tests::default() };
+        let tests = plan.iter().map(|(fact, scope)| (fact.clone(), untested(scope)));
+        Self { tests: tests.collect(), ..Self::default() }
+    }
+
+    /// Whether a move could help against the loss of `fact`. A pool that has never worked may be a mistake on all nodes,
+    /// and a local one may be a helper that runs on only one.
+    pub(crate) fn justifies_move(&self, fact: &Fact) -> bool {
+        let tests = self.tests.get(fact).filter(|_| matches!(fact, Fact::Pool(_)));
+        tests.is_some_and(|tests| tests.has_ever_passed && !tests.scope.is_local)
+    }
+
+    fn concerns(&self, fact: &Fact, group: GroupId) -> bool {
+        self.tests.get(fact).is_some_and(|tests| tests.scope.groups.contains(&group))
+    }
+
+    fn passed_at(&self, fact: &Fact) -> Option<Timestamp> {
+        self.tests.get(fact)?.passed_at
+    }
+}
+
+impl Shared {
+    /// Records a test that has just ended. `passed` is `None` if it has shown nothing.
+    #[fault(SharedOutageLosesPool: is_confirmed = peer_passed_at.is_some())]
+    pub(crate) fn record_fact(&mut self, fact: Fact, passed: Option<bool>, took: Duration) {
+        let (now, began) = (self.now, self.now - took);
+        let peer_passed_at =
+            self.other_balancers().filter_map(|peer| self.fact_passed_at(peer, &fact)).max();
+        let Some(tests) = self.facts.tests.get_mut(&fact) else { return };
+
+        tests.has_ever_passed |= passed == Some(true);
+        tests.passed_at = (passed == Some(true)).then_some(began);
+        tests.failing_since = (passed == Some(false)).then(|| tests.failing_since.unwrap_or(now));
+        tests.contradicted_at =
+            tests.failing_since.zip(peer_passed_at).and_then(|(since, pass)| {
+                tests.contradicted_at.or((pass >= since + LEAD).then_some(now))
+            });
+
+        let is_failing = tests.failing_since.is_some();
+        let is_confirmed = tests.contradicted_at.is_some_and(|at| began >= at + LAG);
+        for (set, is_member) in [
+            (&mut self.facts.failing, is_failing),
+            (&mut self.facts.lost, is_failing && is_confirmed),
+        ] {
+            if is_member {
+                set.insert(fact.clone());
+            } else {
+                set.remove(&fact);
+            }
+        }
+    }
+
+    /// A reachable peer's reports, each with the fact of this node that it is compared with.
+    fn reports_of(&self, peer: NodeId) -> impl Iterator<Item = (Fact, Option<Duration>)> {
+        let reports = self.live_beat(peer).into_iter().flat_map(|beat| &beat.facts);
+        reports.filter_map(move |FactReport { fact, pass_age }| {
+            let own = match fact {
+                Fact::Pool(_) => fact.clone(),
+                Fact::Port { port, node } if **node == *self.config.name(self.config.me) => {
+                    Fact::Port { port: *port, node: Arc::from(self.config.name(peer)) }
+                }
+                Fact::Port { .. } => return None,
+            };
+            Some((own, *pass_age))
+        })
+    }
+
+    /// The earliest time at which `peer` can have begun its last test of `fact`, if that has passed.
+    pub(crate) fn fact_passed_at(&self, peer: NodeId, fact: &Fact) -> Option<Timestamp> {
+        let age = self.reports_of(peer).find(|(own, _)| own == fact)?.1?;
+        let (_, received_at, _) = self.peer(peer)?.beat.as_ref()?;
+        // The heartbeat's time in transit makes the test seem more recent than it is.
+        Some(*received_at - age.saturating_add(self.interval()))
+    }
+
+    /// The facts that fail on this node and pass on a peer, according to the last results.
+    fn contradicted_facts(&self) -> BTreeSet<Fact> {
+        let reports = self.other_balancers().flat_map(|peer| self.reports_of(peer));
+        let passed = reports.filter(|(_, pass_age)| pass_age.is_some()).map(|(fact, _)| fact);
+        passed.filter(|fact| self.facts.failing.contains(fact)).collect()
+    }
+
+    /// The facts that fail on `peer`, and that this node also has, but does not fail.
+    fn facts_failing_only_on(&self, peer: NodeId) -> impl Iterator<Item = Fact> {
+        let failing = self.reports_of(peer).filter(|(_, pass_age)| pass_age.is_none());
+        let is_different =
+            |fact: &Fact| self.facts.tests.contains_key(fact) && !self.facts.failing.contains(fact);
+        failing.map(|(fact, _)| fact).filter(is_different)
+    }
+
+    /// The facts on which the nodes disagree. They should be tested every second.
+    pub(crate) fn disputed_facts(&self) -> BTreeSet<Fact> {
+        let mut disputed = self.contradicted_facts();
+        disputed.extend(self.other_balancers().flat_map(|peer| self.facts_failing_only_on(peer)));
+        disputed
+    }
+
+    /// The results for this node's heartbeat.
+    pub(crate) fn reported_facts(&self) -> Vec<FactReport> {
+        let failing = &self.facts.failing;
+        let turn = self.now.since(Timestamp::default()).as_secs() / TURN.as_secs();
+        let first = usize::try_from(turn).unwrap_or_default().wrapping_mul(MAX_REPORTED)
+            % failing.len().max(1);
+        let in_turn = failing.iter().cycle().skip(first).take(MAX_REPORTED.min(failing.len()));
+
+        let contradicted = self.contradicted_facts().into_iter().take(MAX_REPORTED);
+        let mut reports: BTreeMap<Fact, Option<Duration>> =
+            contradicted.chain(in_turn.cloned()).map(|fact| (fact, None)).collect();
+
+        let answered = self.other_balancers().flat_map(|peer| self.facts_failing_only_on(peer));
+        let answers = answered.filter_map(|fact| {
+            let age = self.now.since(self.facts.passed_at(&fact)?);
+            Some((fact, Some(age)))
+        });
+        reports.extend(answers.take(MAX_REPORTED * 4));
+
+        reports.into_iter().map(|(fact, pass_age)| FactReport { fact, pass_age }).collect()
+    }
+
+    /// The group's facts that this node has lost, and that a reachable peer still passes.
+    pub(crate) fn lost_facts(&self, group: GroupId) -> Vec<Fact> {
+        if self.facts.lost.is_empty() {
+            return Vec::new();
+        }
+
+        let is_lost =
+            |fact: &Fact| self.facts.lost.contains(fact) && self.facts.concerns(fact, group);
+        self.contradicted_facts().into_iter().filter(is_lost).take(MAX_REPORTED).collect()
+    }
+
+    /// Whether `peer` fails a pool of the group that this node reaches.
+    #[fault(PoolMovesToWorseStandby = false)]
+    pub(crate) fn fails_reachable_pool(&self, peer: NodeId, group: GroupId) -> bool {
+        self.facts_failing_only_on(peer)
+            .any(|fact| matches!(fact, Fact::Pool(_)) && self.facts.concerns(&fact, group))
+    }
+}

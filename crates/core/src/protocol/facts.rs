@@ -1,0 +1,53 @@
+//! What a load balancer can reach, apart from the site's answer and its certificates (rule: lost fact).
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::protocol::types::GroupId;
+
+/// Something that a node tests with a TCP handshake. Nodes match their facts by name.
+#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub enum Fact {
+    /// A server of the pool with this name is reachable.
+    Pool(Arc<str>),
+    /// One of the testing node's client ports is also open on a peer.
+    Port {
+        /// The TCP port.
+        port: u16,
+        /// The peer's name.
+        node: Arc<str>,
+    },
+}
+
+/// The form that `site.ignore` uses.
+impl fmt::Display for Fact {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Pool(name) => write!(formatter, "pool:{name}"),
+            Self::Port { port, .. } => write!(formatter, "port:{port}"),
+        }
+    }
+}
+
+/// The clients that a fact concerns.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub struct FactScope {
+    /// The groups whose listeners have the port, or route to the pool.
+    pub groups: Vec<GroupId>,
+    /// Whether the pool's servers are on the node itself.
+    pub is_local: bool,
+}
+
+/// The facts that follow from the files that the load balancer has loaded.
+pub type FactPlan = BTreeMap<Fact, FactScope>;
+
+/// A node's last result for a fact that fails on some node.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct FactReport {
+    /// The fact, as the sender tests it.
+    pub fact: Fact,
+    /// The time since the last test began, if it has passed; `None` if it has failed.
+    pub pass_age: Option<Duration>,
+}

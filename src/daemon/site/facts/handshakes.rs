@@ -1,0 +1,109 @@
+//! Tests a pool with handshakes that its servers' programs never see, at a limited rate.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use vipward_discovery::Pool;
+use vipward_host::site::is_local_error;
+use vipward_sys::socket::knock;
+
+/// The limit on a node's handshakes per second.
+pub(super) const MAX_RATE: u32 = 20;
+/// A handshake fails if its first SYN is lost.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(900);
+/// How long the first server may take before the others are tried too.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+/// The sender of a node's handshakes. Clones share the rate limit.
+#[derive(Clone)]
+pub(super) struct Handshakes {
+    /// When the next handshake may begin.
+    next: Arc<Mutex<Instant>>,
+}
+
+/// The result of testing a pool.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Reachability {
+    Reached(SocketAddr),
+    Unreachable,
+    Unknown,
+}
+
+impl Handshakes {
+    pub(super) fn new() -> Self {
+        Self { next: Arc::new(Mutex::new(Instant::now())) }
+    }
+
+    /// Tries the servers until one responds, beginning with the first.
+    pub(super) async fn test(&self, pool: &Pool) -> Reachability {
+        let Some((first, others)) = pool.servers.split_first() else {
+            return Reachability::Unknown;
+        };
+        self.await_turn().await;
+
+        let attempt = |server: SocketAddr| async move {
+            if server != *first {
+                sleep(HEAD_START).await;
+                self.await_turn().await;
+            }
+            (server, timeout(HANDSHAKE_TIMEOUT, knock(server)).await)
+        };
+        let mut attempts: FuturesUnordered<_> =
+            [first].into_iter().chain(others).copied().map(attempt).collect();
+
+        let mut is_unknown = pool.has_untestable_server;
+        while let Some((server, result)) = attempts.next().await {
+            match result {
+                Ok(Ok(())) => return Reachability::Reached(server),
+                Ok(Err(error)) => is_unknown |= is_local_error(&error),
+                Err(_) => {}
+            }
+        }
+        if is_unknown { Reachability::Unknown } else { Reachability::Unreachable }
+    }
+
+    async fn await_turn(&self) {
+        let mut next = self.next.lock().await;
+        sleep_until(*next).await;
+        *next = Instant::now() + Duration::from_secs(1) / MAX_RATE;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+    use vipward_test_support::reserve_port;
+
+    use super::Reachability::{Reached, Unknown, Unreachable};
+    use super::*;
+
+    #[tokio::test]
+    async fn a_pool_is_unreachable_only_if_all_of_its_servers_are_known_to_be() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (open, closed) = (listener.local_addr().unwrap(), reserve_port());
+
+        for (servers, has_untestable_server, expected) in [
+            (vec![closed, open], false, Reached(open)),
+            (vec![open], true, Reached(open)),
+            (vec![closed], false, Unreachable),
+            (vec![closed], true, Unknown),
+        ] {
+            let pool = Pool { servers, has_untestable_server };
+            assert_eq!(Handshakes::new().test(&pool).await, expected, "{pool:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn concurrent_tests_share_the_rate_limit() {
+        let (handshakes, started) = (Handshakes::new(), Instant::now());
+        let pool = Pool { servers: vec![reserve_port()], ..Pool::default() };
+
+        futures_util::future::join_all((0..=MAX_RATE).map(|_| handshakes.test(&pool))).await;
+        assert!(started.elapsed() >= Duration::from_secs(1));
+    }
+}

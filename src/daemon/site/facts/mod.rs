@@ -1,0 +1,275 @@
+//! Tests the load balancer's pools and its peers' client ports, and reports each result to the core.
+//!
+//! ```text
+//!  Balancer ──> plan ──> schedule ──> handshakes ──> the core, which compares the nodes
+//! ```
+
+mod handshakes;
+mod plan;
+mod schedule;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use vipward_admin::api::{CheckFinding, FindingSeverity};
+use vipward_config::Config;
+use vipward_core::{Fact, Input, Timestamp};
+use vipward_discovery::Balancer;
+use vipward_manifest::Load;
+use vipward_sys::clock;
+
+use self::handshakes::{Handshakes, MAX_RATE, Reachability};
+use self::plan::Plan;
+use self::schedule::Schedule;
+use super::discovery::{is_running, latest_load};
+use crate::daemon::admin::handler::AdminHandler;
+use crate::site::{self, file_list};
+
+const TICK: Duration = Duration::from_secs(1);
+const REDISCOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Loads within this time are one reload, during which the workers are replaced.
+const RELOAD_PERIOD: Duration = Duration::from_secs(10);
+/// How long one request of `vipward wait` waits for the tests.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(8);
+/// The time in which the nodes confirm a difference, apart from the heartbeats that this takes.
+const CONFIRMATION_PERIOD: Duration = Duration::from_secs(7);
+const CONFIRMATION_HEARTBEATS: u32 = 3;
+
+/// Lets `vipward wait` request new results.
+#[derive(Default)]
+pub(crate) struct FactProgress {
+    /// The time of the latest request.
+    requested: watch::Sender<Timestamp>,
+    summary: watch::Sender<Summary>,
+}
+
+#[derive(Clone, Default)]
+struct Summary {
+    /// The request that the other fields refer to.
+    requested: Timestamp,
+    /// The number of facts that have not been tested since.
+    pending: usize,
+    untestable: usize,
+    /// The pools that the last reload has added or changed, and that are unreachable.
+    broken_pools: Vec<String>,
+    /// The server names that the last reload has added.
+    added_names: BTreeSet<String>,
+    latest_failure: Option<Timestamp>,
+}
+
+impl FactProgress {
+    /// Tests every fact again, and waits until a difference would show in the status. Also returns the added server names.
+    pub(crate) async fn findings(&self, config: &Config) -> (Vec<CheckFinding>, BTreeSet<String>) {
+        let asked = clock::now();
+        self.requested.send_replace(asked);
+        let mut summaries = self.summary.subscribe();
+        let is_complete = |summary: &Summary| summary.requested >= asked && summary.pending == 0;
+        let _ = timeout(REFRESH_TIMEOUT, summaries.wait_for(is_complete)).await;
+
+        let summary = self.summary.borrow().clone();
+        let mut findings = Vec::new();
+        if let Some(pools) = file_list(summary.broken_pools.iter()) {
+            let message = format!(
+                "the last reload has added or changed the pool {pools}, but none of its servers is reachable"
+            );
+            findings.push(CheckFinding { severity: FindingSeverity::Error, message });
+        } else if let Some(failure) = summary.latest_failure {
+            let exchange = config.timing.heartbeat_interval() * CONFIRMATION_HEARTBEATS;
+            sleep((failure + CONFIRMATION_PERIOD + exchange).left(clock::now())).await;
+        }
+
+        let untested = summary.pending + summary.untestable;
+        findings.extend((untested > 0).then(|| CheckFinding {
+            severity: FindingSeverity::Warning,
+            message: format!("pools and ports that could not be tested: {untested} (docs/site.md#what-is-unknown)"),
+        }));
+        (findings, summary.added_names)
+    }
+}
+
+/// The load balancer as it was described after its last reload. Later edits of its files are not in effect.
+#[derive(Clone)]
+struct Loaded {
+    balancer: Arc<Balancer>,
+    load: Option<Load>,
+    /// Whether no file had changed between the reload and the description.
+    is_faithful: bool,
+}
+
+/// What the last reload has changed.
+#[derive(Default)]
+struct Changes {
+    at: Timestamp,
+    pools: BTreeSet<Fact>,
+    names: BTreeSet<String>,
+}
+
+/// The task that runs the tests.
+pub(crate) struct FactWatch {
+    handler: Arc<AdminHandler>,
+    inputs: mpsc::Sender<Input>,
+    handshakes: Handshakes,
+    loaded: Option<Loaded>,
+    /// The configuration of `plan`.
+    config: Option<Arc<Config>>,
+    plan: Plan,
+    changes: Changes,
+    schedule: Schedule,
+    running: JoinSet<(Fact, Timestamp, Reachability)>,
+    /// The latest request of `vipward wait` that `plan` is known to be current for.
+    requested: Timestamp,
+}
+
+impl FactWatch {
+    pub(crate) fn new(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Input>) -> Self {
+        Self {
+            handler,
+            inputs,
+            handshakes: Handshakes::new(),
+            loaded: None,
+            config: None,
+            plan: Plan::default(),
+            changes: Changes::default(),
+            schedule: Schedule::default(),
+            running: JoinSet::new(),
+            requested: Timestamp::default(),
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        let mut requests = self.handler.facts.requested.subscribe();
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {
+                    let requested = *requests.borrow_and_update();
+                    self.follow_reload().await;
+                    self.requested = requested;
+                    self.start_tests().await;
+                }
+                Ok(()) = requests.changed() => ticks.reset_immediately(),
+                Some(Ok((fact, began, result))) = self.running.join_next() => self.report(fact, began, result).await,
+            }
+
+            if self.handler.facts.summary.receiver_count() > 0 {
+                self.handler.facts.summary.send_replace(self.summary());
+            }
+        }
+    }
+
+    /// Replaces the plan if the load balancer or the daemon has reloaded.
+    async fn follow_reload(&mut self) {
+        if !self.handler.reasons.balancer().is_some_and(|balancer| is_running(&balancer)) {
+            return;
+        }
+        let load = latest_load(&self.handler).await;
+        let config = Arc::clone(&self.handler.config.borrow());
+        let has_reloaded = self.loaded.as_ref().is_none_or(|loaded| loaded.load != load);
+        if !has_reloaded && self.config.as_ref().is_some_and(|known| Arc::ptr_eq(known, &config)) {
+            return;
+        }
+
+        // The results so far describe what is no longer in effect.
+        (self.schedule, self.running) = Default::default();
+        self.send(Input::Facts(Arc::default())).await;
+        let had_faithful_plan = self.loaded.as_ref().is_some_and(|loaded| loaded.is_faithful);
+        if has_reloaded {
+            self.loaded = self.describe(load).await;
+        }
+
+        let Some(Loaded { balancer, is_faithful, .. }) = self.loaded.clone() else { return };
+        let local = site::local_addresses().await;
+        let plan = Plan::new(&config, self.handler.me, &balancer, &local, is_faithful);
+        if has_reloaded {
+            self.record_changes(had_faithful_plan.then_some(&plan));
+        }
+
+        let scopes = plan.tests.iter().map(|(fact, test)| (fact.clone(), test.scope.clone()));
+        self.send(Input::Facts(Arc::new(scopes.collect()))).await;
+        (self.schedule, self.plan, self.config) = (Schedule::new(&plan), plan, Some(config));
+    }
+
+    async fn describe(&self, load: Option<Load>) -> Option<Loaded> {
+        self.handler.reasons.rediscovery().request(REDISCOVERY_TIMEOUT).await;
+        let balancer = self.handler.reasons.balancer()?;
+
+        let described = Arc::clone(&balancer);
+        let is_edited = spawn_blocking(move || {
+            site::has_changed_since_load(&described, &described.files.parsed)
+        });
+        Some(Loaded { balancer, load, is_faithful: !is_edited.await.ok()? })
+    }
+
+    /// Compares the `new` plan with the current one. It is `None` if there is nothing to compare with.
+    fn record_changes(&mut self, new: Option<&Plan>) {
+        let now = clock::now();
+        if now.since(self.changes.at) >= RELOAD_PERIOD {
+            self.changes = Changes::default();
+        }
+        self.changes.at = now;
+
+        let Some(new) = new else { return };
+        let changed = new.tests.iter().filter(|(fact, test)| {
+            matches!(fact, Fact::Pool(_))
+                && self.plan.tests.get(fact).is_none_or(|old| old.pool != test.pool)
+        });
+        self.changes.pools.extend(changed.map(|(fact, _)| fact.clone()));
+        self.changes.names.extend(new.names.difference(&self.plan.names).cloned());
+    }
+
+    async fn start_tests(&mut self) {
+        if self.plan.tests.is_empty() {
+            return;
+        }
+
+        let mut wanted = self.handler.disputed_facts().await;
+        let pending = self.schedule.untested_since(self.requested);
+        wanted.extend(pending.filter(|fact| self.changes.pools.contains(fact)).cloned());
+
+        let places =
+            usize::try_from(MAX_RATE).unwrap_or_default().saturating_sub(self.running.len());
+        let now = clock::now();
+        for (fact, pool) in self.schedule.start(now, &wanted, self.requested, places) {
+            let handshakes = self.handshakes.clone();
+            self.running.spawn(async move { (fact, now, handshakes.test(&pool).await) });
+        }
+    }
+
+    async fn report(&mut self, fact: Fact, began: Timestamp, result: Reachability) {
+        self.schedule.finish(&fact, began, result);
+
+        let passed = match result {
+            Reachability::Reached(_) => Some(true),
+            Reachability::Unreachable => Some(false),
+            Reachability::Unknown => None,
+        };
+        self.send(Input::FactResult { fact, passed, took: clock::now().since(began) }).await;
+    }
+
+    fn summary(&self) -> Summary {
+        let broken_pools = self.schedule.failing().filter_map(|(fact, _)| match fact {
+            Fact::Pool(name) if self.changes.pools.contains(fact) => Some(name.to_string()),
+            Fact::Pool(_) | Fact::Port { .. } => None,
+        });
+
+        Summary {
+            requested: self.requested,
+            pending: self.schedule.untested_since(self.requested).count(),
+            untestable: self.plan.untestable.len(),
+            broken_pools: broken_pools.collect(),
+            added_names: self.changes.names.clone(),
+            latest_failure: self.schedule.failing().map(|(_, since)| since).max(),
+        }
+    }
+
+    async fn send(&self, input: Input) {
+        // This fails only while the daemon is stopping.
+        let _ = self.inputs.send(input).await;
+    }
+}

@@ -1,0 +1,161 @@
+//! Derives a node's pools and ports from its load balancer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use vipward_config::{CheckKind, Config, Group};
+use vipward_core::{CheckEffect, Fact, FactScope, GroupId, NodeId};
+use vipward_discovery::{Balancer, Listener, Pool, Purpose};
+use vipward_sys::terminal::printable;
+
+use crate::site::destinations;
+
+/// A longer name would be truncated in heartbeats.
+const MAX_NAME_BYTES: usize = 200;
+/// The limit on the ports that are tested on each peer. A range can have thousands.
+const MAX_PORTS: usize = 32;
+
+/// How one fact is tested.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Test {
+    pub(super) scope: FactScope,
+    /// The fact passes if any of these servers is reachable.
+    pub(super) pool: Pool,
+    /// Whether the site's GET is routed to the pool.
+    pub(super) is_main: bool,
+}
+
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Plan {
+    pub(super) tests: BTreeMap<Fact, Test>,
+    /// The facts that no handshake can test faithfully.
+    pub(super) untestable: BTreeSet<Fact>,
+    /// The server names of the clients' listeners.
+    pub(super) names: BTreeSet<String>,
+}
+
+impl Plan {
+    /// `local` are this host's addresses. Unless the description `is_loaded`, its pools may not be in effect.
+    pub(super) fn new(
+        config: &Config,
+        me: NodeId,
+        balancer: &Balancer,
+        local: &[IpAddr],
+        is_loaded: bool,
+    ) -> Self {
+        let mut plan = Self::default();
+        let groups = (0..=u8::MAX).map(GroupId).zip(&config.groups);
+
+        for (id, group) in groups.filter(|(_, group)| group.includes(me)) {
+            let listeners = client_listeners(balancer, &destinations(config, group, me));
+            plan.add_ports(config, me, (id, group), &listeners);
+
+            for Listener { frontend, .. } in listeners {
+                plan.names.extend(frontend.sites.iter().map(|site| site.name.clone()));
+                for name in &frontend.pools {
+                    // A container resolves addresses in its own network.
+                    let pool = balancer
+                        .pools
+                        .get(name)
+                        .filter(|_| is_loaded && !balancer.has_own_network());
+                    plan.add_pool(name, pool, id, local);
+                }
+            }
+        }
+
+        for name in main_pools(config, me, balancer) {
+            plan.tests.entry(pool_fact(name)).and_modify(|test| test.is_main = true);
+        }
+        plan.tests.retain(|fact, _| !config.ignored_facts.contains(&fact.to_string()));
+        plan.untestable.retain(|fact| !config.ignored_facts.contains(&fact.to_string()));
+        plan
+    }
+
+    fn add_pool(&mut self, name: &str, pool: Option<&Pool>, group: GroupId, local: &[IpAddr]) {
+        let testable = pool.filter(|pool| !pool.servers.is_empty() && name.len() <= MAX_NAME_BYTES);
+        let Some(pool) = testable else {
+            self.untestable.insert(pool_fact(name));
+            return;
+        };
+
+        let is_local =
+            |server: &SocketAddr| server.ip().is_loopback() || local.contains(&server.ip());
+        self.add(pool_fact(name), pool, group, pool.servers.iter().all(is_local));
+    }
+
+    /// A peer can be asked only about a port that is open on all of its addresses, because it lacks the VIP.
+    fn add_ports(
+        &mut self,
+        config: &Config,
+        me: NodeId,
+        (id, group): (GroupId, &Group),
+        listeners: &[&Listener],
+    ) {
+        let nodes = (0..=u8::MAX).map(NodeId).zip(&config.nodes);
+        for (_, peer) in
+            nodes.filter(|(node, peer)| *node != me && group.includes(*node) && !peer.gone)
+        {
+            for (index, listener) in listeners.iter().enumerate() {
+                let port = listener.address.port();
+                let fact = Fact::Port { port, node: peer.name.as_str().into() };
+
+                let is_testable = |ip: &IpAddr| {
+                    index < MAX_PORTS
+                        && listener.address.ip().is_unspecified()
+                        && listener.accepts(*ip)
+                };
+                match peer.links.iter().map(SocketAddr::ip).find(is_testable) {
+                    Some(ip) => {
+                        let pool =
+                            Pool { servers: vec![SocketAddr::new(ip, port)], ..Pool::default() };
+                        self.add(fact, &pool, id, false);
+                    }
+                    None => self.untestable.extend([fact]),
+                }
+            }
+        }
+
+        // Another listener may have the same port in a different address family.
+        self.untestable.retain(|fact| !self.tests.contains_key(fact));
+    }
+
+    fn add(&mut self, fact: Fact, pool: &Pool, group: GroupId, is_local: bool) {
+        let scope = FactScope { groups: Vec::new(), is_local };
+        let test = self.tests.entry(fact).or_insert_with(|| Test {
+            scope,
+            pool: pool.clone(),
+            is_main: false,
+        });
+        if !test.scope.groups.contains(&group) {
+            test.scope.groups.push(group);
+        }
+    }
+}
+
+fn pool_fact(name: &str) -> Fact {
+    Fact::Pool(printable(name).into())
+}
+
+/// The TCP listeners that serve the clients of `destinations`. Those of a container may be published on any address.
+fn client_listeners<'a>(balancer: &'a Balancer, destinations: &[IpAddr]) -> Vec<&'a Listener> {
+    let has_clients = |listener: &&Listener| {
+        listener.is_tcp()
+            && listener.frontend.purpose == Purpose::Service
+            && destinations.iter().any(|ip| listener.accepts(*ip))
+    };
+    balancer.all_listeners().filter(has_clients).collect()
+}
+
+/// The pools to which the comparative checks are routed.
+fn main_pools<'a>(config: &Config, me: NodeId, balancer: &'a Balancer) -> Vec<&'a str> {
+    let comparative = config.checks_of(me).filter(|check| check.effect == CheckEffect::Comparative);
+    let pools = comparative.filter_map(|check| {
+        let CheckKind::Http { url } = &check.kind else { return None };
+        let listener = balancer
+            .listeners
+            .iter()
+            .find(|listener| listener.is_tcp() && listener.address.port() == url.port())?;
+        listener.frontend.pool_of(url.host_header().host(), url.path())
+    });
+    pools.collect()
+}

@@ -1,0 +1,157 @@
+//! Decides which facts to test next: slowly while the nodes agree, and every second while they may not. Has no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use vipward_core::{Fact, Timestamp};
+use vipward_discovery::Pool;
+
+use super::handshakes::Reachability;
+use super::plan::{Plan, Test};
+
+const POOL_INTERVAL: Duration = Duration::from_secs(5);
+/// Below the rate at which a firewall's usual limit rejects a client.
+const PORT_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a new failure is tested continuously, and how often it is tested afterwards if no peer passes.
+const FAILURE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The planned facts with their last results.
+#[derive(Default)]
+pub(super) struct Schedule {
+    entries: BTreeMap<Fact, Entry>,
+}
+
+struct Entry {
+    test: Test,
+    is_running: bool,
+    /// When the last finished test began.
+    tested_at: Option<Timestamp>,
+    failing_since: Option<Timestamp>,
+}
+
+impl Entry {
+    fn is_urgent(&self, now: Timestamp) -> bool {
+        self.failing_since.map_or(self.test.is_main, |since| now.since(since) < FAILURE_INTERVAL)
+    }
+
+    fn is_due(&self, fact: &Fact, now: Timestamp) -> bool {
+        let interval = match fact {
+            _ if self.failing_since.is_some() => FAILURE_INTERVAL,
+            Fact::Pool(_) => POOL_INTERVAL,
+            Fact::Port { .. } => PORT_INTERVAL,
+        };
+        self.tested_at.is_none_or(|at| now.since(at) >= interval)
+    }
+}
+
+impl Schedule {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let entry = |test: &Test| Entry {
+            test: test.clone(),
+            is_running: false,
+            tested_at: None,
+            failing_since: None,
+        };
+        Self {
+            entries: plan.tests.iter().map(|(fact, test)| (fact.clone(), entry(test))).collect(),
+        }
+    }
+
+    /// Marks up to `limit` facts as running, and returns them. The `wanted` facts come first, but get at most half of the
+    /// places while others are waiting. A test from before `outdated` is repeated.
+    pub(super) fn start(
+        &mut self,
+        now: Timestamp,
+        wanted: &BTreeSet<Fact>,
+        outdated: Timestamp,
+        limit: usize,
+    ) -> Vec<(Fact, Pool)> {
+        let mut idle: Vec<_> =
+            self.entries.iter_mut().filter(|(_, entry)| !entry.is_running).collect();
+        idle.sort_by_key(|(fact, entry)| (!wanted.contains(*fact), entry.tested_at));
+
+        let (mut urgent, mut others): (Vec<_>, Vec<_>) = idle
+            .into_iter()
+            .partition(|(fact, entry)| wanted.contains(*fact) || entry.is_urgent(now));
+        others.retain(|(fact, entry)| entry.is_due(fact, now) || entry.tested_at < Some(outdated));
+        urgent.truncate(limit - others.len().min(limit / 2));
+
+        let started = urgent.into_iter().chain(others).take(limit).map(|(fact, entry)| {
+            entry.is_running = true;
+            (fact.clone(), entry.test.pool.clone())
+        });
+        started.collect()
+    }
+
+    pub(super) fn finish(&mut self, fact: &Fact, began: Timestamp, result: Reachability) {
+        let Some(entry) = self.entries.get_mut(fact) else { return };
+        (entry.is_running, entry.tested_at) = (false, Some(began));
+        entry.failing_since =
+            (result == Reachability::Unreachable).then(|| entry.failing_since.unwrap_or(began));
+
+        // The next test begins with the server that has responded.
+        if let Reachability::Reached(server) = result {
+            entry.test.pool.servers.sort_by_key(|other| *other != server);
+        }
+    }
+
+    /// The facts whose last test began before `time`.
+    pub(super) fn untested_since(&self, time: Timestamp) -> impl Iterator<Item = &Fact> {
+        self.entries
+            .iter()
+            .filter(move |(_, entry)| entry.tested_at < Some(time))
+            .map(|(fact, _)| fact)
+    }
+
+    /// The failing facts, each with the start of its failures.
+    pub(super) fn failing(&self) -> impl Iterator<Item = (&Fact, Timestamp)> {
+        self.entries.iter().filter_map(|(fact, entry)| Some((fact, entry.failing_since?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vipward_core::FactScope;
+
+    use super::*;
+
+    fn pool(number: usize) -> Fact {
+        Fact::Pool(number.to_string().into())
+    }
+
+    /// How often each of `count` pools is tested in `seconds`. Pool 0 is the site's, and pool 1 is disputed.
+    fn test_counts(count: usize, seconds: u64, result: Reachability) -> Vec<usize> {
+        let test = |number| Test {
+            scope: FactScope::default(),
+            pool: Pool::default(),
+            is_main: number == 0,
+        };
+        let tests = (0..count).map(|number| (pool(number), test(number))).collect();
+        let mut schedule = Schedule::new(&Plan { tests, ..Plan::default() });
+
+        let mut counts = BTreeMap::<Fact, usize>::new();
+        for second in 1..=seconds {
+            let now = Timestamp::default() + Duration::from_secs(second);
+            for (fact, _) in schedule.start(now, &[pool(1)].into(), Timestamp::default(), 20) {
+                schedule.finish(&fact, now, result);
+                *counts.entry(fact).or_default() += 1;
+            }
+        }
+        (0..count).map(|number| counts.get(&pool(number)).copied().unwrap_or(0)).collect()
+    }
+
+    #[test]
+    fn the_sites_pool_and_a_disputed_one_are_tested_every_second_and_the_others_in_turn() {
+        let reached = Reachability::Reached(([127, 0, 0, 1], 80).into());
+        assert_eq!(test_counts(3, 60, reached), [60, 60, 12]);
+
+        let counts = test_counts(2_000, 120, reached);
+        assert_eq!(counts[..2], [120, 120]);
+        assert!(!counts.contains(&0) && counts.iter().sum::<usize>() == 120 * 20);
+    }
+
+    #[test]
+    fn a_lasting_failure_is_tested_rarely_unless_it_is_disputed() {
+        assert_eq!(test_counts(3, 330, Reachability::Unreachable), [40, 330, 40]);
+    }
+}
