@@ -354,7 +354,8 @@ impl Reader<'_> {
         let inside = if kind == Kind::Size {
             within::<Size>(text, least, most)
         } else {
-            kind == Kind::Grace && text == "auto" || within::<HumanDuration>(text, least, most)
+            matches!(kind, Kind::Grace | Kind::Interval) && text == "auto"
+                || within::<HumanDuration>(text, least, most)
         };
         if !inside {
             let message = format!("must be {least} to {most}, not {}", shown(text));
@@ -435,7 +436,7 @@ fn quoted(words: &[String]) -> String {
 fn sort(schema: &Value) -> String {
     let kind = kind(schema, "x-kind");
     match (kind, schema.get("type").and_then(Value::as_str).unwrap_or_default()) {
-        (Some(Kind::Duration | Kind::Grace), _) => {
+        (Some(Kind::Duration | Kind::Grace | Kind::Interval), _) => {
             "a duration in quotes, like \"200ms\"".to_owned()
         }
         (Some(Kind::Window), _) => {

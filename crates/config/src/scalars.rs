@@ -28,6 +28,7 @@ pub(super) enum Kind {
     Ip,
     Duration,
     Grace,
+    Interval,
     Size,
     InstanceId,
     InterfaceId,
@@ -62,6 +63,7 @@ Self::AdminListen => text.parse::<crate::AdminListen>().map(drop),
             }),
             Self::Duration => text.parse::<HumanDuration>().map(drop),
             Self::Grace => text.parse::<Grace>().map(drop),
+            Self::Interval => text.parse::<Interval>().map(drop),
             Self::Size => text.parse::<Size>().map(drop),
             Self::InstanceId => id_fault(text, "i-"),
             Self::InterfaceId => id_fault(text, "eni-"),
@@ -300,6 +302,41 @@ impl fmt::Display for HumanDuration {
     }
 }
 
+/// The time between requests for the site, written as a duration or as "auto".
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Interval {
+    Fixed(HumanDuration),
+    /// Long while all is well, and short after a failure or during a move.
+    Auto,
+}
+
+impl Interval {
+    /// The fixed interval, or else `quick`.
+    pub(crate) fn shortest(self, quick: HumanDuration) -> HumanDuration {
+        match self {
+            Self::Fixed(interval) => interval,
+            Self::Auto => quick,
+        }
+    }
+}
+
+impl FromStr for Interval {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == "auto" { Ok(Self::Auto) } else { text.parse().map(Self::Fixed) }
+    }
+}
+
+impl fmt::Display for Interval {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fixed(interval) => interval.fmt(f),
+            Self::Auto => f.write_str("auto"),
+        }
+    }
+}
+
 /// How long a check's process or unit may be down, written as a duration or as "auto".
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Grace {
@@ -469,6 +506,7 @@ macro_rules! string_scalar {
 }
 string_scalar!(HumanDuration, Kind::Duration, "^[0-9.]+ *[a-zµ]+( *[0-9.]+ *[a-zµ]+)*$");
 string_scalar!(Grace, Kind::Grace, "^(auto|[0-9.]+ *[a-zµ]+( *[0-9.]+ *[a-zµ]+)*)$");
+string_scalar!(Interval, Kind::Interval, "^(auto|[0-9.]+ *[a-zµ]+( *[0-9.]+ *[a-zµ]+)*)$");
 string_scalar!(Percentage, Kind::Share, "^[0-9]+(\\.[0-9])? *%$");
 string_scalar!(Window, Kind::Window, "^([A-Za-z.,]+ +)?[0-9:]+ *- *[0-9:]+$");
 string_scalar!(Size, Kind::Size, "^[0-9]+ *([KMG]iB|[kMG]?B)$");

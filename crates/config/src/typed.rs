@@ -163,6 +163,8 @@ pub struct VipProbe {
     pub target: HttpTarget,
     /// The time between requests.
     pub interval: Duration,
+    /// Whether the requests are slower than `interval` while all is well.
+    pub is_paced: bool,
     /// The time after which a request counts as failed.
     pub timeout: Duration,
     /// How long all requests must fail before the alarm is raised.
@@ -323,6 +325,8 @@ pub struct Check {
     pub kind: CheckKind,
     /// The time between runs.
     pub interval: Duration,
+    /// Whether the runs are slower than `interval` while all is well.
+    pub is_paced: bool,
     /// The time after which a run counts as failed. At most `interval`.
     pub timeout: Duration,
     /// The number of consecutive successes after which the check is healthy.

@@ -52,6 +52,8 @@ pub struct Balancer {
     pub limited_backend_ports: BTreeSet<u16>,
     /// The pools of backends, to which the listeners refer by name.
     pub pools: Pools,
+    /// The cookies that the load balancer itself sets to keep a client on one server.
+    pub persistence_cookies: BTreeSet<String>,
     /// The files that the configuration consists of, or names.
     pub files: Files,
     /// What could not be determined, as printable text. Unless this is empty, the other fields may be incomplete.
@@ -111,6 +113,7 @@ impl Balancer {
             has_unresolved_address: reader.has_unresolved_address,
             limited_backend_ports: reader.limited_backend_ports,
             pools: reader.pools,
+            persistence_cookies: reader.persistence_cookies,
             files: reader.view.translate(reader.files),
             unknown: reader.unknown,
         }

@@ -33,6 +33,7 @@ pub(crate) struct Reader {
     pub(crate) has_unresolved_address: bool,
     pub(crate) limited_backend_ports: BTreeSet<u16>,
     pub(crate) pools: Pools,
+    pub(crate) persistence_cookies: BTreeSet<String>,
     pub(crate) unknown: Vec<String>,
     files_read: usize,
     bytes_read: usize,

@@ -149,9 +149,11 @@ fn not_ready(status: &StatusDocument) -> Option<String> {
 }
 
 /// A check's state changes only after several runs, and a run from before the command may have tested the old
-/// configuration.
+/// configuration. A comparative check may run rarely, so the daemon repeats it when it tests the site.
 fn unproven(node: &str, check: &CheckDocument, waited: Duration) -> Option<String> {
-    let is_fresh = check.passed_ms_ago.is_some_and(|age| Duration::from_millis(age) < waited);
+    let is_fresh = check
+        .passed_ms_ago
+        .is_some_and(|age| check.comparative || Duration::from_millis(age) < waited);
     let name = &check.name;
     let failure = check.reason.as_ref().filter(|_| check.passed_ms_ago.is_none());
 

@@ -312,13 +312,14 @@ impl AdminHandler {
     /// Tests this node's own load balancer for `vipward wait`.
     async fn test_site(&self) -> Vec<CheckFinding> {
         let config = Arc::clone(&self.config.borrow());
-        let (mut findings, certificates, (facts, added_names)) = tokio::join!(
+        let (mut findings, certificates, (facts, added_names), checks) = tokio::join!(
             site::probe::findings(&config, self.me),
             self.survey.findings(self),
-            self.facts.findings(&config)
+            self.facts.findings(&config),
+            self.repeat_comparative_checks(&config)
         );
         findings.extend(self.test_names(&config, &added_names).await);
-        findings.extend(facts);
+        findings.extend(facts.into_iter().chain(checks));
         findings.extend(site::probe::untested_warning(&config, self.me));
         findings.extend(certificates);
 

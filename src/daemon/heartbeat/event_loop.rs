@@ -218,6 +218,7 @@ impl EventLoop {
                 let due = self.held.submit(output, |group| self.outputs.permits.may_be_open(group));
                 stopped |= due.is_some_and(|output| self.dispatch(output));
             }
+            vipward_host::update_if_changed(&self.outputs.queues.pace, self.node.pace());
         }
         stopped
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{Notify, mpsc, watch};
-use vipward_core::{ArbiterCall, GroupId, Hook, PersistentState};
+use vipward_core::{ArbiterCall, GroupId, Hook, Pace, PersistentState};
 use vipward_host::{consistency, kernel};
 
 use super::event_loop::TimedEvent;
@@ -28,6 +28,7 @@ pub(crate) struct OutputSenders {
     /// Notified when a role, the master, a check or an address's ownership changes.
     pub(crate) state_changed: Arc<Notify>,
     pub(crate) kernel: watch::Sender<kernel::DesiredAddresses>,
+    pub(crate) pace: watch::Sender<Pace>,
     pub(crate) run_checks: watch::Sender<()>,
     pub(crate) hooks: mpsc::Sender<Hook>,
     pub(crate) consistency: mpsc::Sender<consistency::ConsistencyCommand>,
@@ -44,6 +45,7 @@ pub(crate) struct OutputReceivers {
     pub(crate) seamless: mpsc::Receiver<GroupId>,
     pub(crate) state_changed: Arc<Notify>,
     pub(crate) kernel: watch::Receiver<kernel::DesiredAddresses>,
+    pub(crate) pace: watch::Receiver<Pace>,
     pub(crate) run_checks: watch::Sender<()>,
     pub(crate) hooks: mpsc::Receiver<Hook>,
     pub(crate) consistency: mpsc::Receiver<consistency::ConsistencyCommand>,
@@ -67,6 +69,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
         state_changed: Arc::default(),
         kernel: watch::Sender::default(),
         run_checks: watch::Sender::default(),
+        pace: watch::Sender::default(),
         hooks,
         consistency,
         persist: watch::Sender::default(),
@@ -81,6 +84,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
         state_changed: Arc::clone(&senders.state_changed),
         kernel: senders.kernel.subscribe(),
         run_checks: senders.run_checks.clone(),
+        pace: senders.pace.subscribe(),
         hooks: hooks_rx,
         consistency: consistency_rx,
         persist: senders.persist.subscribe(),

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use vipward_core::{HostFacts, Input};
+use vipward_core::{HostFacts, Input, MAX_PERSISTENCE_COOKIES};
 use vipward_discovery::Purpose;
 use vipward_manifest::is_restricted;
 use vipward_sys::terminal::printable;
@@ -38,7 +38,17 @@ pub(crate) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Inpu
             let stopped_unit = unit.name_if_stopped(&handler).await;
             let may_limit_probes = *is_limiting.borrow();
 
-            let facts = HostFacts { may_limit_probes, has_private_configuration, stopped_unit };
+            let balancer = handler.reasons.balancer();
+            let cookies = balancer.iter().flat_map(|balancer| &balancer.persistence_cookies);
+            let persistence_cookies =
+                cookies.take(MAX_PERSISTENCE_COOKIES).map(|name| printable(name).into()).collect();
+
+            let facts = HostFacts {
+                may_limit_probes,
+                persistence_cookies,
+                has_private_configuration,
+                stopped_unit,
+            };
             if std::mem::replace(&mut reported, facts.clone()) != facts {
                 // This fails only while the daemon is stopping.
                 let _ = inputs.send(Input::HostFacts(facts)).await;

@@ -83,8 +83,13 @@ impl Subsystems {
         let mac = follow_own_mac(daemon);
         let kernel = kernel::spawn(context, config, mac.clone(), outputs.kernel);
         let (bridge_updates, bridge_view) = watch::channel(seamless::BridgeStatus::default());
-        let checks =
-            checks::spawn(context, config, outputs.run_checks.subscribe(), bridge_view.clone());
+        let checks = checks::spawn(
+            context,
+            config,
+            outputs.run_checks.subscribe(),
+            bridge_view.clone(),
+            outputs.pace,
+        );
 
         let peers = queries::LinkPeers(fetcher.clone());
         let unfinished_sync = crate::daemon::admin::sync::unfinished(&daemon.options.config);

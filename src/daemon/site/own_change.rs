@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use vipward_admin::api::CheckFinding;
+use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::Config;
 use vipward_core::{ChangedSide, CheckEffect, CheckId, RoleName, Status};
 use vipward_sys::clock;
@@ -15,6 +15,8 @@ use crate::site;
 
 /// Allows for a check's turn on a listener that counts connections.
 const RUN_TIMEOUT: Duration = Duration::from_secs(4);
+/// Allows for a slow page that is still open, and then for a new request.
+const SITE_TIMEOUT: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl AdminHandler {
@@ -31,6 +33,36 @@ impl AdminHandler {
 
         let failure = self.failures_of_change().await.into_iter().next();
         failure.map_or(Ok(()), |failure| Err(format!("{failure}; correct or undo the change")))
+    }
+
+    /// Runs the comparative checks ahead of their interval. Reports those that have not finished in time.
+    pub(crate) async fn repeat_comparative_checks(&self, config: &Config) -> Vec<CheckFinding> {
+        let checks = (0..=u8::MAX).map(CheckId).zip(config.checks_of(self.me));
+        let comparative: Vec<_> =
+            checks.filter(|(_, check)| check.effect == CheckEffect::Comparative).collect();
+
+        // A failed run has no time of passing, and the status shows its reason.
+        let asked = clock::now();
+        let is_outdated = |id| {
+            self.reasons.last_run(id).and_then(|run| run.passed_at).is_some_and(|at| at < asked)
+        };
+        let runs = async {
+            while comparative.iter().any(|(id, _)| is_outdated(*id)) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        self.run_checks.send_replace(());
+        let _ = timeout(SITE_TIMEOUT, runs).await;
+
+        let outdated = comparative.iter().filter(|(id, _)| is_outdated(*id));
+        let findings = outdated.map(|(_, check)| CheckFinding {
+            severity: FindingSeverity::Error,
+            message: format!(
+                "check {} has not finished a run since this command started",
+                check.name
+            ),
+        });
+        findings.collect()
     }
 
     /// Requests each server name of the groups for which this node is a standby. The last reload has `added` some.

@@ -14,12 +14,13 @@ use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Config, VipProbe};
 use vipward_core::{
-    AddressId, AlarmName, GroupId, GroupStatus, Input, NodeId, ProbeOutcome, RoleName, Status,
-    Timestamp,
+    AddressId, AlarmName, GroupId, GroupStatus, HostFacts, Input, NodeId, ProbeOutcome, RoleName,
+    Status, Timestamp,
 };
 use vipward_host::kernel::real_server_vips;
 use vipward_host::lvs::LvsStatus;
 use vipward_host::probe::{self, Outage, Outcome, ProbeState, Tracker};
+use vipward_sys::http::CookieJar;
 
 use crate::daemon::admin::handler::AdminHandler;
 
@@ -130,33 +131,37 @@ impl VipProbes {
                 .then(|| outcome(reason.into()))
         };
 
-        let probing = probe::run(&group.settings, can_probe, intercepted, |sample| {
-            let now = sample.ended;
-            if let Some(current) = group_status(group, status.borrow().as_ref())
-                && current.role != RoleName::None
-                && current.bridge.may_receive
-            {
-                tracker.on_receiving(
-                    now,
-                    matches!(current.role, RoleName::Master | RoleName::Holding),
-                );
-            }
+        let (pace, cookies) = (self.handler.reasons.pace(), CookieJar::default());
+        let probing =
+            probe::run(&group.settings, pace, cookies.clone(), can_probe, intercepted, |sample| {
+                let now = sample.ended;
+                if let Some(current) = group_status(group, status.borrow().as_ref())
+                    && current.role != RoleName::None
+                    && current.bridge.may_receive
+                {
+                    tracker.on_receiving(
+                        now,
+                        matches!(current.role, RoleName::Master | RoleName::Holding),
+                    );
+                }
 
-            tracker.set_master_limiting(is_master_limiting(group, status.borrow().as_ref()));
+                let master = master_facts(group, status.borrow().as_ref()).unwrap_or_default();
+                tracker.set_master_limiting(master.may_limit_probes);
+                cookies.withhold(master.persistence_cookies.iter().map(ToString::to_string));
 
-            recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
-            if let Some(outage) = tracker.record(sample)
-                && recorded.len() < MAX_RECORDS_PER_MINUTE
-            {
-                recorded.push(now);
-                self.record_outage(&group.name, outage);
-            }
+                recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
+                if let Some(outage) = tracker.record(sample)
+                    && recorded.len() < MAX_RECORDS_PER_MINUTE
+                {
+                    recorded.push(now);
+                    self.record_outage(&group.name, outage);
+                }
 
-            self.publish(group, tracker.state());
-            let (failure, unanswered) =
-                (tracker.alarm().map(str::to_owned), tracker.is_unanswered());
-            vipward_host::update_if_changed(&alarm, Alarms { failure, unanswered });
-        });
+                self.publish(group, tracker.state());
+                let (failure, unanswered) =
+                    (tracker.alarm().map(str::to_owned), tracker.is_unanswered());
+                vipward_host::update_if_changed(&alarm, Alarms { failure, unanswered });
+            });
 
         let alarming = async {
             while alarm_changes.changed().await.is_ok() {
@@ -222,10 +227,9 @@ fn group_status<'a>(probe: &GroupProbe, status: Option<&'a Status>) -> Option<&'
     status?.groups.iter().find(|group| group.group == probe.id)
 }
 
-fn is_master_limiting(probe: &GroupProbe, status: Option<&Status>) -> bool {
-    let master = group_status(probe, status).and_then(|group| group.master);
-    let mut peers = status.into_iter().flat_map(|status| &status.peers);
-    peers.any(|peer| Some(peer.node) == master && peer.host_facts.may_limit_probes)
+fn master_facts(probe: &GroupProbe, status: Option<&Status>) -> Option<HostFacts> {
+    let master = group_status(probe, status)?.master?;
+    Some(status?.peers.iter().find(|peer| peer.node == master)?.host_facts.clone())
 }
 
 /// Why a request from this node would not show what clients see.

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use vipward_config::VipProbe;
 use vipward_sys::quoting::toml_string;
 
 use super::request::Request;
@@ -21,10 +20,8 @@ impl Probe {
     }
 
     fn check_with(&self, group: &str, request: &Request) -> CheckTable {
-        let mut keys = vec![format!("timeout = \"{:?}\"", self.timeout)];
-        if self.timeout > VipProbe::DEFAULT_TIMEOUT {
-            keys.push(format!("interval = \"{:?}\"", self.timeout));
-        }
+        let mut keys =
+            vec!["interval = \"auto\"".to_owned(), format!("timeout = \"{:?}\"", self.timeout)];
         keys.push(format!("groups = [{}]", toml_string(group)));
         keys.push(
             "# A failure counts only while a different load balancer passes.\ncomparative = true"
@@ -81,18 +78,18 @@ impl Subject<'_> {
         if request.is_malformed {
             return Err("no ordinary request succeeded".to_owned());
         }
-        if listener.frontend.counts_requests || listener.frontend.counts_connections {
-            return Err(
-                "one request per second might exceed the load balancer's rate limits".to_owned()
-            );
-        }
 
         let status_at = |address| {
             let status = request.send_within(*timeout, address, None);
             status.map_err(|failure| format!("the probe's request fails on {address} ({failure})"))
         };
+        // The daemon would repeat a rejected request as a new client, but these tests may have exceeded the limit.
+        if listener.frontend.has_limits() {
+            return Ok(address);
+        }
+
         match (status_at(external)?, status_at(address)?) {
-            (_, TOO_MANY_REQUESTS) => Err("the probe's request exceeds a rate limit".to_owned()),
+            (_, TOO_MANY_REQUESTS) => Err("the probe's request gets status 429".to_owned()),
             (expected, status) if status != expected => Err(format!(
                 "the probe's request gets status {status} on {address}, but {expected} on {external}"
             )),

@@ -69,11 +69,6 @@ impl Probe {
         matches!(self.outcome, Outcome::BackendsFail | Outcome::Grpc)
     }
 
-    /// Whether the load balancer limits the request rate of each client.
-    fn is_rate_limited(&self) -> bool {
-        self.listener.as_ref().is_some_and(|listener| listener.frontend.counts_requests)
-    }
-
     /// Which site was chosen, if the listener has several.
     pub(super) fn describe_choice(&self) -> Option<String> {
         let count = self.listener.as_ref()?.frontend.sites.len();
@@ -109,9 +104,7 @@ impl Probe {
 
     pub(crate) fn to_toml(&self) -> String {
         let mut keys = vec![format!("probe.http = {}", self.request.to_toml())];
-        if self.is_rate_limited() {
-            keys.push("probe.interval = \"5s\"".to_owned());
-        }
+        keys.push("probe.interval = \"auto\"".to_owned());
         keys.push(format!("probe.timeout = \"{:?}\"", VipProbe::SLOW_PAGE_TIMEOUT));
 
         if self.is_disabled() {
@@ -288,10 +281,10 @@ impl Subject<'_> {
             | Outcome::LocalStatus(_)
             | Outcome::Assumed => {}
             Outcome::BackendsFail => {
-                return self.warn(&disabled_warning(&format!("{request} has failed at a backend (nginx may now avoid it for its `fail_timeout`)")));
+                self.warn(&disabled_warning(&format!("{request} has failed at a backend (nginx may now avoid it for its `fail_timeout`)")));
             }
             Outcome::Grpc => {
-                return self.warn(&disabled_warning(&format!(
+                self.warn(&disabled_warning(&format!(
                     "{request} leads to a gRPC server, which may reset it"
                 )));
             }
@@ -301,10 +294,6 @@ impl Subject<'_> {
             Outcome::Untested => self.warn(&format!(
                 "the probe cannot be tested without the VIP. It sends a malformed request, {fix}"
             )),
-        }
-
-        if probe.is_rate_limited() {
-            self.warn("the load balancer limits the requests of each client, so each node probes only every 5 s; exempt the nodes from any stricter limit");
         }
     }
 }

@@ -32,25 +32,36 @@ fn assert_accepted(node: &Node, file: &str) {
 }
 
 #[test]
-fn the_comparative_check_is_written_only_if_it_passes_and_trips_no_limit() {
+fn the_comparative_check_is_written_only_if_it_passes() {
     on_node(|node| {
         for (site, reason) in [
             (
                 "listen 80; if ($remote_addr = 127.0.0.1) { return 502; } return 200;",
                 "fails on 127.0.0.1:80 (status 502)",
             ),
-            ("listen 80; return 429;", "exceeds a rate limit"),
-            ("listen 80; limit_req zone=all;", "rate limits"),
+            ("listen 80; return 429;", "gets status 429"),
             ("listen 80; if ($remote_addr = 127.0.0.1) { return 403; } return 200;", "status 403"),
             ("listen 10.0.1.10:80; listen 10.0.1.60:80; return 200;", "no loopback address"),
         ] {
-            node.start_nginx(&format!(
-                "limit_req_zone $remote_addr zone=all:1m rate=1r/m; server {{ {site} }}"
-            ));
+            node.start_nginx(&format!("server {{ {site} }}"));
             let (output, file) = node.init(LAN);
             node.assert_has(&output, &["the comparative check was omitted", reason]);
             assert!(!file.contains("comparative"), "{file}");
         }
+    });
+}
+
+#[test]
+fn a_rate_limit_does_not_disable_the_check() {
+    on_node(|node| {
+        plain_site(node);
+        let zone = "limit_req_zone $remote_addr zone=all:1m rate=1r/m;";
+        node.start_nginx(&(server(&["listen 80; limit_req zone=all;", PROXY]) + zone));
+
+        let (_, file) = node.init(LAN);
+        assert!(file.contains("comparative = true"), "{file}");
+        node.check(&file);
+        node.assert_has(&node.check(&file).stderr, &["count as passed: web-site"]);
     });
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::scalars::{HumanDuration, Kind};
+use crate::scalars::{HumanDuration, Interval, Kind};
 use crate::typed::VipProbe;
 
 /// An HTTP request.
@@ -79,9 +79,10 @@ pub(crate) struct RawProbe {
     /// The probe's request, which must reach the group's VIP.
     #[schemars(required)]
     pub http: Option<RawHttp>,
-    /// The time between probe requests. A shorter interval measures outages more precisely.
+    /// The time between probe requests. A shorter interval measures outages more precisely. "auto" means 5s, and 500ms
+    /// after a failure or during a move.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1min"))]
-    pub interval: HumanDuration,
+    pub interval: Interval,
     /// The timeout of the probe's request. The TCP connection must also be established within 1s.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "10s"))]
     pub timeout: HumanDuration,
@@ -90,11 +91,14 @@ pub(crate) struct RawProbe {
     pub alarm_after: HumanDuration,
 }
 
+/// The default time between probe requests, which is also the shortest with "auto".
+pub(crate) const PROBE_INTERVAL: HumanDuration = HumanDuration::from_millis(500);
+
 impl Default for RawProbe {
     fn default() -> Self {
         Self {
             http: None,
-            interval: HumanDuration::from_millis(500),
+            interval: Interval::Fixed(PROBE_INTERVAL),
             timeout: HumanDuration(VipProbe::DEFAULT_TIMEOUT),
             alarm_after: HumanDuration::from_secs(15),
         }

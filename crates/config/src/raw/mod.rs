@@ -32,7 +32,10 @@ use serde::{Deserialize, Serialize};
 pub(super) use site::*;
 pub(super) use webhooks::*;
 
-use super::scalars::{Command, Grace, HumanDuration, Kind};
+use super::scalars::{Command, Grace, HumanDuration, Interval, Kind};
+
+/// The default time between a check's runs, which is also the shortest with "auto".
+pub(super) const CHECK_INTERVAL: HumanDuration = HumanDuration::from_secs(1);
 
 /// The configuration of a vipward cluster. Every node uses the same file.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -278,9 +281,10 @@ pub(super) struct RawCheck {
     /// new connections before the check fails. Not suitable for HAProxy.
     #[schemars(length(min = 1, max = 16))]
     pub accept_queue: Option<Vec<u16>>,
-    /// The time between runs.
+    /// The time between runs. For a comparative `http` check, "auto" means 2s on a master and 5s on a standby, and 1s after
+    /// a failure or during a move.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1h"))]
-    pub interval: HumanDuration,
+    pub interval: Interval,
     /// The timeout of one run. Default: 500ms, or `interval` if that is shorter. A comparative HTTP check waits up to 5s,
     /// or the longest `probe.timeout`, and counts a late success as neither failure nor success.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
@@ -317,7 +321,7 @@ impl Default for RawCheck {
             grace: None,
             interface: None,
             accept_queue: None,
-            interval: HumanDuration::from_secs(1),
+            interval: Interval::Fixed(CHECK_INTERVAL),
             timeout: None,
             rise: 2,
             fall: 3,

@@ -71,6 +71,8 @@ fn narrower(path: &str, old: &Value, new: &Value, faults: &mut Vec<String>) {
             ),
             "minimum" | "minLength" | "minItems" | "x-minimum" if size(after) <= size(before) => {}
             "maximum" | "maxLength" | "maxItems" | "x-maximum" if size(after) >= size(before) => {}
+            // An interval is a duration, or "auto".
+            "x-kind" | "pattern" if old["x-kind"] == "duration" && new["x-kind"] == "interval" => {}
             _ if after == before => {}
             _ => faults.push(format!("{path}: {word} was {before} and is {after}")),
         }

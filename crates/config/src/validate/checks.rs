@@ -3,8 +3,8 @@
 use vipward_core::{CheckEffect, GroupId};
 
 use super::super::problem::{Diagnostics, did_you_mean, either};
-use super::super::raw::{RawCheck, RawConfig, RawGroup};
-use super::super::scalars::{Grace, HumanDuration};
+use super::super::raw::{CHECK_INTERVAL, RawCheck, RawConfig, RawGroup};
+use super::super::scalars::{Grace, HumanDuration, Interval};
 use super::super::shell;
 use super::super::typed::{Check, CheckKind};
 use super::unique;
@@ -43,6 +43,13 @@ fn read(
         );
     }
 
+    let is_paced = raw.interval == Interval::Auto;
+    if is_paced && kind.is_some() && !(raw.comparative && raw.http.is_some()) {
+        let message =
+            "\"auto\" applies only to a comparative `http` check; write a duration, such as \"1s\"";
+        diagnostics.error(&format!("{path}.interval"), message);
+    }
+
     let effect = effect(path, raw, diagnostics);
     let groups = groups(path, raw, config, diagnostics);
     if effect.is_some_and(|effect| matches!(effect, CheckEffect::Weight(_))) {
@@ -52,7 +59,8 @@ fn read(
     Some(Check {
         name: raw.name.clone()?,
         kind: kind?,
-        interval: raw.interval.0,
+        interval: raw.interval.shortest(CHECK_INTERVAL.max(timeout)).0,
+        is_paced,
         timeout: timeout.0,
         rise: raw.rise,
         fall: raw.fall,
@@ -219,14 +227,16 @@ pub(super) fn is_interface(path: &str, name: &str, diagnostics: &mut Diagnostics
 }
 
 fn timeout(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> HumanDuration {
-    let Some(timeout) = raw.timeout else { return DEFAULT_TIMEOUT.min(raw.interval) };
-    if timeout > raw.interval {
+    let Interval::Fixed(interval) = raw.interval else {
+        return raw.timeout.unwrap_or(DEFAULT_TIMEOUT);
+    };
+    let Some(timeout) = raw.timeout else { return DEFAULT_TIMEOUT.min(interval) };
+    if timeout > interval {
         diagnostics.error(
             &format!("{path}.timeout"),
             format!(
-                "{timeout} is longer than the interval of {}, so runs would overlap; decrease \
-                 the timeout or increase the interval",
-                raw.interval
+                "{timeout} is longer than the interval of {interval}, so runs would overlap; decrease \
+                 the timeout or increase the interval"
             ),
         );
     }

@@ -145,7 +145,8 @@ pub(super) fn vip_request(
 pub(super) fn probe(path: &str, raw: &RawProbe, diagnostics: &mut Diagnostics) -> Option<VipProbe> {
     Some(VipProbe {
         target: vip_request(&join(path, "http"), raw.http.as_ref()?, diagnostics)?,
-        interval: raw.interval.0,
+        interval: raw.interval.shortest(crate::raw::PROBE_INTERVAL).0,
+        is_paced: raw.interval == crate::scalars::Interval::Auto,
         timeout: raw.timeout.0,
         alarm_after: raw.alarm_after.0,
     })

@@ -13,6 +13,7 @@ mod heartbeat;
 mod maintenance;
 pub(crate) mod membership;
 mod messages;
+mod pace;
 mod reference;
 mod repair;
 mod snapshot;
@@ -66,6 +67,8 @@ pub struct Node {
     drift_since: Option<Timestamp>,
     /// When the load balancer stopped running the configuration that is on disk.
     unapplied_since: Option<Timestamp>,
+    /// Until when the site is requested quickly.
+    quick_until: Timestamp,
 }
 
 impl Node {
@@ -91,6 +94,7 @@ impl Node {
             maintenance_replies: Vec::new(),
             drift_since: None,
             unapplied_since: None,
+            quick_until: now,
         }
     }
 
@@ -102,6 +106,7 @@ impl Node {
         self.run_expiry_tasks(now, &mut out);
         self.apply(now, input, &mut out);
         self.run_tasks(now, &mut out);
+        self.update_pace(now);
         out
     }
 

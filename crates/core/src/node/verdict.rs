@@ -337,7 +337,7 @@ impl Node {
     }
 
     /// Whether `master` owns every VIP of the group.
-    fn has_addresses(&self, group: &Group, master: NodeId) -> bool {
+    pub(super) fn has_addresses(&self, group: &Group, master: NodeId) -> bool {
         match master == self.shared.config.me {
             true => group.ownership.holds_all(),
             false => self.group_beat(group, master).is_none_or(|beat| beat.holds),

@@ -52,3 +52,27 @@ impl ProbeReport {
         }
     }
 }
+
+/// How often a node requests the site.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub enum Pace {
+    /// A request has failed, or a group is moving.
+    #[default]
+    Quick,
+    /// All is well, and the node has clients.
+    Master,
+    /// All is well, and the node has no clients.
+    Idle,
+}
+
+impl Pace {
+    /// The shortest time between two requests of one check or probe.
+    #[must_use]
+    pub fn min_interval(self) -> Duration {
+        match self {
+            Self::Quick => Duration::ZERO,
+            Self::Master => Duration::from_secs(2),
+            Self::Idle => Duration::from_secs(5),
+        }
+    }
+}

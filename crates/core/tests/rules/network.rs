@@ -609,6 +609,10 @@ impl Net {
         self.hosts[id.index()].node.as_ref().expect("the node is running").status(self.now)
     }
 
+    pub(crate) fn pace(&self, id: NodeId) -> Pace {
+        self.hosts[id.index()].node.as_ref().expect("the node is running").pace()
+    }
+
     pub(crate) fn standing(&self, id: NodeId) -> Standing {
         self.node_status(id).standing
     }

@@ -326,3 +326,31 @@ fn a_certificate_file_that_the_standby_lacks_is_a_defect() {
         assert_eq!(warnings(&net), "");
     }
 }
+
+#[test]
+fn all_nodes_test_quickly_for_thirty_seconds_after_a_failure_or_a_move_but_not_after_a_reload() {
+    let paces = |site: &Site| [A, B, W].map(|node| site.net.pace(node));
+    let events: [fn(&mut Site); 3] = [
+        |site| site.steady(1, [status(200), RunOutcome::Failed]),
+        |site| {
+            probe(&mut site.net, W, Some(ProbeOutcome::Failed("status 502".into())));
+            probe(&mut site.net, W, passed(200));
+        },
+        |site| assert_eq!(site.command(switchover(Some(B), false)), Ok(Done::Leads(B))),
+    ];
+
+    let mut idle = serving_site(|_| {});
+    [A, B].into_iter().for_each(|node| idle.net.reload(node, OTHER));
+    idle.steady(1, [status(200); 2]);
+    assert_eq!(paces(&idle), [Pace::Master, Pace::Idle, Pace::Idle]);
+
+    for event in events {
+        let mut site = idle.clone();
+        event(&mut site);
+        site.steady(28, [status(200); 2]);
+        assert!(paces(&site)[..2] == [Pace::Quick; 2], "{:?}", paces(&site));
+
+        site.steady(4, [status(200); 2]);
+        assert!(!paces(&site).contains(&Pace::Quick));
+    }
+}

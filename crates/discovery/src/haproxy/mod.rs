@@ -112,6 +112,9 @@ impl Parser {
                     self.environment.insert(name.to_owned(), value.to_owned());
                 }
                 ["master-worker", ..] => reader.has_master = true,
+                ["cookie", name, ref options @ ..] if options.contains(&"insert") => {
+                    reader.persistence_cookies.insert(name.to_owned());
+                }
                 ["bind", address, ..] if address.contains('$') => {
                     reader.report(format!("cannot resolve the variable in `bind {address}`"));
                     reader.has_unresolved_address = true;

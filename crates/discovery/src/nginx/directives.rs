@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::certificates::Certificates;
+use super::cookies::Cookies;
 use super::routes::{Block, RouteReader, Routes};
 use super::syntax::{Statement, Statements};
 use super::upstreams::Upstreams;
@@ -51,6 +52,7 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
     }
 
     parser.reader.pools = parser.upstreams.finish();
+    parser.reader.persistence_cookies = parser.cookies.finish();
     let http = Arc::new(parser.http);
     for Declared { frontend, .. } in &mut parser.reader.declared {
         frontend.counts_requests = parser.limits_requests;
@@ -106,6 +108,7 @@ struct Parser<'a> {
     limits_requests: bool,
     http: Block,
     upstreams: Upstreams,
+    cookies: Cookies,
 }
 
 /// The current `server` block.
@@ -137,6 +140,7 @@ impl<'a> Parser<'a> {
             limits_requests: false,
             http: Block::default(),
             upstreams: Upstreams::default(),
+            cookies: Cookies::default(),
         }
     }
 
@@ -163,6 +167,10 @@ impl<'a> Parser<'a> {
 
     fn text(&mut self, text: &str) {
         for statement in Statements(text) {
+            if let Statement::Open(words) | Statement::Directive(words) = &statement {
+                self.cookies.statement(words);
+            }
+
             match statement {
                 Statement::Open(words) => {
                     let name = words.first().cloned().unwrap_or_default();

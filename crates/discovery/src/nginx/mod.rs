@@ -1,6 +1,7 @@
 //! Locates the configuration of nginx, from its command line and the options with which it was built.
 
 mod certificates;
+mod cookies;
 pub(crate) mod directives;
 pub(crate) mod routes;
 pub(crate) mod syntax;

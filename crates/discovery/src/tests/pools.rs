@@ -65,3 +65,15 @@ fn haproxy_has_a_pool_for_each_section_with_servers() {
     assert_eq!((routed(&found, 0), routed(&found, 1).len()), (vec!["api", "app"], 4));
     assert_eq!(found.declared[2].frontend.pool_of("any.example", "/"), Some("db"));
 }
+
+#[test]
+fn only_the_load_balancers_own_cookies_count_as_persistence() {
+    let reads = "http { map $cookie_route $route { default 1; } upstream app { hash $route; } }";
+    let sets = reads.replace("upstream", "add_header Set-Cookie $new; upstream");
+    let nginx = |main: &str| Tree::new(&[("main", main)]).read_nginx("main").persistence_cookies;
+    assert_eq!((nginx(reads).len(), nginx(&sets)), (0, ["route".to_owned()].into()));
+
+    let main = "backend a\n cookie route insert indirect\nbackend b\n cookie JSESSIONID prefix";
+    let found = Tree::new(&[("main", main)]).read_haproxy("main");
+    assert_eq!(found.persistence_cookies, ["route".to_owned()].into());
+}

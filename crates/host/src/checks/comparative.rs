@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
 use vipward_config::{Check, CheckKind, Config, VipProbe};
 use vipward_core::site::{Observation, Purpose, Reply, judge};
 use vipward_core::{CheckEffect, Input, RunOutcome};
@@ -65,20 +64,23 @@ impl SiteCheck {
     ) -> Result<(), Stopped> {
         let run = || async { (clock::now(), self.attempt().await) };
 
-        let mut ticks = interval(reporter.check.interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut pacing = Pacing::new(u128::from(reporter.check.fall) + 1);
+        let Check { interval, is_paced, fall, .. } = reporter.check;
+        let mut pacing = Pacing::new(
+            interval,
+            reporter.reasons.pace().filter(|_| is_paced),
+            u128::from(fall) + 1,
+        );
         let mut running = FuturesOrdered::new();
         loop {
             tokio::select! {
-                _ = ticks.tick(), if pacing.allows_another(running.len()) => running.push_back(run()),
-                Ok(()) = run_now.changed(), if running.is_empty() => ticks.reset_immediately(),
+                () = pacing.next(running.len()) => running.push_back(run()),
+                Ok(()) = run_now.changed(), if running.is_empty() => pacing.hurry(),
                 Some((began, (outcome, result))) = running.next() => {
                     reporter.reasons.set_certificate(reporter.id, self.observer.certificate());
                     reporter.describe_run(began, &result, None).await?;
 
                     let (check, took) = (reporter.id, clock::now().since(began));
-                    pacing.is_slow = took > reporter.check.interval;
+                    pacing.is_slow = took > interval;
                     reporter.send(Input::ComparativeResult { check, outcome, took }).await?;
                 }
             }

@@ -43,7 +43,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::site::{Doubt, Judgement, Purpose};
-use vipward_core::{CheckEffect, CheckId, Input, NodeId, Random};
+use vipward_core::{CheckEffect, CheckId, Input, NodeId, Pace, Random};
 use vipward_discovery::Balancer;
 use vipward_sys::clock;
 use vipward_sys::http::HttpError;
@@ -212,8 +212,9 @@ pub fn spawn(
     config: &Config,
     run_now: watch::Receiver<()>,
     bridge: watch::Receiver<BridgeStatus>,
+    pace: watch::Receiver<Pace>,
 ) -> Handle {
-    let (reasons, running) = Default::default();
+    let (reasons, running) = (FailureReasons::with_pace(pace), CancellationToken::default());
     let mut handle = Handle { context: context.clone(), reasons, run_now, bridge, running };
     handle.reload(config);
     handle

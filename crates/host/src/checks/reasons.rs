@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use vipward_core::{CheckEffect, CheckId, Timestamp};
+use tokio::sync::watch;
+use vipward_core::{CheckEffect, CheckId, Pace, Timestamp};
 use vipward_discovery::{Balancer, Protocol};
 use vipward_manifest::{Load, Locator};
 use vipward_sys::http::CertificateValidity;
@@ -25,6 +26,8 @@ pub struct FailureReasons {
     balancer: Arc<Mutex<Option<Description>>>,
     rediscovery: Rediscovery,
     turns: Arc<HandshakeTurns>,
+    /// The core's rate for requests to the site.
+    pace: Option<watch::Receiver<Pace>>,
     container: Arc<Mutex<Option<Locator>>>,
     /// Each check that is in its grace period holds a weak reference.
     restarts: Arc<()>,
@@ -98,6 +101,16 @@ struct FailureReason {
 }
 
 impl FailureReasons {
+    pub(super) fn with_pace(pace: watch::Receiver<Pace>) -> Self {
+        Self { pace: Some(pace), ..Self::default() }
+    }
+
+    /// The core's rate for the checks and probes with `interval = "auto"`.
+    #[must_use]
+    pub fn pace(&self) -> Option<watch::Receiver<Pace>> {
+        self.pace.clone()
+    }
+
     /// The public reason why the check's last run failed; `None` if it passed.
     #[must_use]
     pub fn get(&self, check: CheckId) -> Option<String> {

@@ -16,6 +16,7 @@ fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
         name: "x".to_owned(),
         kind,
         interval,
+        is_paced: false,
         timeout,
         rise: 1,
         fall: 1,

@@ -9,12 +9,13 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use rustix::io::Errno;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::sync::watch;
+use tokio::time::timeout;
 pub use tracker::{Outage, ProbeState, Tracker};
 use vipward_config::VipProbe;
-use vipward_core::Timestamp;
+use vipward_core::{Pace, Timestamp};
 use vipward_sys::clock;
-use vipward_sys::http::{HttpClient, HttpError, HttpTarget, resolve};
+use vipward_sys::http::{CookieJar, HttpClient, HttpError, HttpTarget, resolve};
 use vipward_sys::netlink::Netlink;
 
 use crate::pacing::Pacing;
@@ -70,13 +71,16 @@ impl Sample {
 /// of this host, or `intercepted` returns an outcome for it. Never returns.
 pub async fn run(
     probe: &VipProbe,
+    pace: Option<watch::Receiver<Pace>>,
+    cookies: CookieJar,
     obstacle: impl Fn() -> Option<&'static str>,
     intercepted: impl Fn(SocketAddr) -> Option<Outcome>,
     mut report: impl FnMut(Sample),
 ) {
     let client = &HttpClient::new(probe.target.clone())
         .with_resolve_timeout(probe.timeout / 2)
-        .with_connect_timeout(CONNECT_TIMEOUT);
+        .with_connect_timeout(CONNECT_TIMEOUT)
+        .with_cookies(cookies);
     let (obstacle, intercepted) = (&obstacle, &intercepted);
 
     let blocked = || async move {
@@ -102,16 +106,17 @@ pub async fn run(
         Sample { sent, ended: clock::now(), outcome: skipped.unwrap_or(outcome) }
     };
 
-    let mut ticks = interval(probe.interval);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut pacing =
-        Pacing::new(CONNECT_TIMEOUT.as_millis() / probe.interval.as_millis().max(1) + 1);
+    let burst = CONNECT_TIMEOUT.as_millis() / probe.interval.as_millis().max(1) + 1;
+    let mut pacing = Pacing::new(probe.interval, pace.filter(|_| probe.is_paced), burst);
     let mut in_flight = FuturesOrdered::new();
     loop {
         tokio::select! {
-            _ = ticks.tick(), if pacing.allows_another(in_flight.len()) => in_flight.push_back(request()),
+            () = pacing.next(in_flight.len()) => in_flight.push_back(request()),
             Some(sample) = in_flight.next() => {
                 pacing.is_slow = sample.was_slow(probe.interval);
+                if matches!(sample.outcome, Outcome::Rejected(_)) {
+                    pacing.back_off();
+                }
                 report(sample);
             }
         }
@@ -191,7 +196,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let target = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
         let (interval, limit) = (Duration::from_millis(50), Duration::from_secs(60));
-        let probe = VipProbe { target, interval, timeout: limit, alarm_after: limit };
+        let probe =
+            VipProbe { target, interval, is_paced: false, timeout: limit, alarm_after: limit };
 
         // A single worker, whose backlog would grow with every overlapping request.
         let serve = async {
@@ -205,7 +211,7 @@ mod tests {
         let mut samples = Vec::new();
         tokio::select! {
             () = serve => {}
-            () = run(&probe, || None, |_| None, |sample| samples.push(sample)) => {}
+            () = run(&probe, None, CookieJar::default(), || None, |_| None, |sample| samples.push(sample)) => {}
         }
 
         let [.., previous, last] = &samples[..] else { panic!("{samples:?}") };

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use vipward_core::site::{Judgement, ListenerFacts, Observation, Purpose, Reply, judge};
-use vipward_sys::http::{CertificateValidity, HttpClient, HttpTarget};
+use vipward_sys::http::{CertificateValidity, CookieJar, HttpClient, HttpTarget};
 
 use super::listener::{Description, is_limiting};
 use super::redirects::send_and_follow;
@@ -16,6 +16,7 @@ use super::request::{Response, send};
 #[derive(Debug)]
 pub struct Observer {
     client: HttpClient,
+    cookies: CookieJar,
     purpose: Purpose,
     /// The address of this host that the request connects to; `None` if it may leave the host.
     address: Option<SocketAddr>,
@@ -46,8 +47,14 @@ impl Observer {
         address: Option<SocketAddr>,
         description: Description,
     ) -> Self {
+        let (client, cookies) = (HttpClient::new(target), CookieJar::default());
         Self {
-            client: HttpClient::new(target),
+            client: if purpose == Purpose::Site {
+                client.with_cookies(cookies.clone())
+            } else {
+                client
+            },
+            cookies,
             purpose,
             address,
             description,
@@ -97,6 +104,7 @@ impl Observer {
     async fn send(&self, client: &HttpClient, limit: Duration) -> Response {
         match (self.purpose, self.address, self.description.balancer()) {
             (Purpose::Site, Some(address), Some(balancer)) => {
+                self.cookies.withhold(balancer.persistence_cookies.iter().cloned());
                 send_and_follow(client, &balancer, address.ip(), limit).await
             }
             _ => send(client, limit).await,

@@ -3,6 +3,7 @@
 //! open, for cloud APIs.
 
 mod connect;
+mod cookies;
 mod pool;
 mod proxy_protocol;
 mod target;
@@ -18,9 +19,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use connect::{API_HEAD_START, connect_any};
+pub use cookies::CookieJar;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
+use hyper::header::{CONNECTION, CONTENT_TYPE, COOKIE, HOST, LOCATION, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 pub use pool::{Gate, Pool};
@@ -143,6 +145,7 @@ pub struct HttpClient {
     connect_timeout: Duration,
     /// The local address, if the kernel must not choose it.
     source: Option<Ipv4Addr>,
+    cookies: Option<CookieJar>,
 }
 
 impl HttpClient {
@@ -155,6 +158,7 @@ impl HttpClient {
             resolve_timeout: Duration::MAX,
             connect_timeout: Duration::MAX,
             source: None,
+            cookies: None,
         }
     }
 
@@ -184,7 +188,13 @@ impl HttpClient {
         Self { source: Some(source), ..self }
     }
 
-    /// A client for `target` with the same source address and time limits.
+    /// Stores the server's cookies in `cookies`, and returns them with later requests.
+    #[must_use]
+    pub fn with_cookies(self, cookies: CookieJar) -> Self {
+        Self { cookies: Some(cookies), ..self }
+    }
+
+    /// A client for `target` with the same source address, cookies and time limits.
     #[must_use]
     pub fn redirected(&self, target: HttpTarget) -> Self {
         Self { target, tls: tls::TlsState::default(), ..self.clone() }
@@ -283,6 +293,10 @@ impl HttpClient {
             .header(CONNECTION, "close")
             .body(Full::new(Bytes::from(json.unwrap_or_default())))
             .map_err(io::Error::other)?;
+        let host = target.host_header().host();
+        if let Some(cookies) = self.cookies.as_ref().and_then(|jar| jar.header(host)) {
+            request.headers_mut().insert(COOKIE, cookies);
+        }
         for (name, value) in &target.options.headers {
             request.headers_mut().insert(name, value.clone());
         }
@@ -303,8 +317,14 @@ impl HttpClient {
             pending().await
         };
 
+        let receive = async {
+            let response = requests.send_request(request).await?;
+            self.cookies.iter().for_each(|jar| jar.store(host, &response));
+            read(response).await
+        };
+
         tokio::select! {
-            result = async { read(requests.send_request(request).await?).await } => result,
+            result = receive => result,
             never = drive => never,
         }
     }

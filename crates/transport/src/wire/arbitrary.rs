@@ -286,6 +286,9 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     host_facts: vipward_core::HostFacts {
                         may_limit_probes: preflight_reason.is_some(),
                         has_private_configuration: preflight_reason.is_none(),
+                        persistence_cookies: Vec::from_iter(
+                            preflight_reason.as_ref().map(|_| "route".into()),
+                        ),
                         stopped_unit: preflight_reason.as_ref().map(|_| "nginx.service".into()),
                     },
                     shared,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipward_core::{
     AlarmSummary, AssociationId, ChangedSide, DirectorBeat, Elected, GroupBeat, Heartbeat,
-    HostFacts, LvsReport, MasterLease, NodeId, RestartReservation, Revision, SendNumber, Severity,
-    Timestamp, VipReport, VipSet,
+    HostFacts, LvsReport, MAX_PERSISTENCE_COOKIES, MasterLease, NodeId, RestartReservation,
+    Revision, SendNumber, Severity, Timestamp, VipReport, VipSet,
 };
 
 use super::assignment::WireAssignment;
@@ -88,6 +88,9 @@ pub(super) struct WireHeartbeat<'a> {
     /// Whether a probe that the sender's load balancer turns away has probably exceeded a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_limit_probes: bool,
+    /// The names of the cookies that pin a client of the sender's load balancer to one server.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    persistence_cookies: Vec<String>,
     /// Whether some users cannot read the sender's `vipward.toml`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_private_configuration: bool,
@@ -380,6 +383,12 @@ impl<'a> WireHeartbeat<'a> {
             certificate_files: beat.certificate_files.as_ref().map(WireCertificateFiles::encode),
             may_limit_probes: beat.host_facts.may_limit_probes,
             has_private_configuration: beat.host_facts.has_private_configuration,
+            persistence_cookies: beat
+                .host_facts
+                .persistence_cookies
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             stopped_unit: beat.host_facts.stopped_unit.as_deref().map(str::to_owned),
             has_unreadable_entries: beat.has_unreadable_entries,
             discovered_inputs: beat.discovered_inputs.as_deref().map(WireInputs::encode),
@@ -445,6 +454,12 @@ impl<'a> WireHeartbeat<'a> {
             host_facts: HostFacts {
                 may_limit_probes: self.may_limit_probes,
                 has_private_configuration: self.has_private_configuration,
+                persistence_cookies: self
+                    .persistence_cookies
+                    .iter()
+                    .take(MAX_PERSISTENCE_COOKIES)
+                    .map(|name| sanitize_text(name))
+                    .collect(),
                 stopped_unit: self.stopped_unit.filter(|unit| is_plain_unit(unit)).map(Into::into),
             },
             has_unreadable_entries: self.has_unreadable_entries,
