@@ -21,7 +21,7 @@ fn switchovers(net: &Net, node: NodeId) -> Vec<Switchover> {
 }
 
 /// Every text in the status of every node.
-fn all_advice(net: &Net) -> String {
+pub(crate) fn all_advice(net: &Net) -> String {
     format!("{:?}", [A, B, W].map(|node| net.node_status(node)))
 }
 

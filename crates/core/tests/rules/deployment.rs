@@ -4,6 +4,7 @@
 use vipward_core::RunOutcome::{Failed, Inconclusive, Passed, Unavailable};
 use vipward_core::*;
 
+use crate::advice::all_advice;
 use crate::comparison::{Site, defective_standbys, fails_if};
 use crate::fixture::*;
 use crate::handover::switchover;
@@ -69,12 +70,14 @@ fn a_change_that_gets_4xx_is_neither_tried_nor_copied() {
         site.net.reload(changed, OTHER);
         site.steady(10, outcomes);
 
-        let advice = verdict(&site.net, W).remedy.concat();
+        let advice = all_advice(&site.net);
         assert!(
             advice.contains("undo the change") && advice.contains("is not passing check site"),
             "{advice}"
         );
-        assert!(!advice.contains("vipward sync") && !advice.contains("finish"), "{advice}");
+        assert!(!advice.contains("finish the"), "{advice}");
+        let remedy = verdict(&site.net, W).remedy.concat();
+        assert!(!remedy.contains("vipward sync"), "{remedy}");
 
         let expected = if changed == B { Err(Refusal::Unhealthy(B)) } else { Ok(Done::Leads(B)) };
         assert_eq!(site.command(accept_drift_of(B)), expected);

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipward_core::{CheckEffect, CheckId, Input, RunOutcome};
+use vipward_core::site::{ListenerFacts, Observation, Purpose, Reply, judge};
+use vipward_core::{AcceptedStatus, CheckEffect, CheckId, Input};
 
 use crate::clock::{MS, Nanos, SEC};
 use crate::consistency::CONFIGURATIONS;
@@ -207,7 +208,16 @@ impl World {
                 let has_failed = fails(node, tick * SEC / PHASES);
                 self.hosts[node].failing_checks[COMPARATIVE] = has_failed;
 
-                let outcome = if has_failed { RunOutcome::Failed } else { RunOutcome::Passed };
+                let success = Reply::Accepted(AcceptedStatus { code: 200, is_listed: false });
+                let errors = [Reply::Status(502), Reply::Status(504), Reply::Closed, Reply::Broken];
+                let reply = if has_failed {
+                    errors[(self.now / SEC) as usize % errors.len()]
+                } else {
+                    success
+                };
+                let outcome =
+                    judge(Purpose::Site, &Observation::of(reply), &ListenerFacts::default())
+                        .outcome(reply);
                 let (check, took) = (CheckId(COMPARATIVE as u8), Duration::ZERO);
                 self.local(
                     node,

@@ -74,7 +74,7 @@ fn the_web_ports_of_a_server_that_has_passed_the_http_check_share_it() {
 }
 
 #[test]
-fn every_port_gets_the_health_url_and_all_but_a_login_port_keep_their_own_check() {
+fn every_port_gets_the_health_url_and_keeps_its_own_check() {
     let options =
         "--witness 10.0.3.10 --vip eipalloc-0abc --port 443,80,3306 --health-url /healthz";
     let mut checks = checks_of(&planned(&line(options)));
@@ -83,7 +83,7 @@ fn every_port_gets_the_health_url_and_all_but_a_login_port_keep_their_own_check(
     let expected = [
         "80: http 80 5s tcp 80 quiesce",
         "443: http 80 5s tcp 443 quiesce",
-        "3306: http 80 5s quiesce",
+        "3306: http 80 5s tcp 3306 quiesce",
     ];
     assert_eq!(checks, expected);
 }
