@@ -595,7 +595,7 @@ fn wait_sends_the_probes_request_to_the_local_load_balancer() {
             (301, 200, "", false),
         ] {
             node.start_nginx(&format!(
-                "server {{ listen 80; return {local} /; }} server {{ listen 127.0.0.60:80; return {vip}; }}"
+                "server {{ listen 80; return {local} http://other.example/; }} server {{ listen 127.0.0.60:80; return {vip}; }}"
             ));
             let (is_blocked, output) = wait(node, option);
             assert_eq!(is_blocked, blocks, "{local}, {vip}: {output}");

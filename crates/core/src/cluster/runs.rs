@@ -46,7 +46,7 @@ pub(crate) struct Runs {
     pub(crate) status: Option<AcceptedStatus>,
     /// When the first of the consecutive runs with 2xx or 3xx began.
     succeeded_since: Option<Timestamp>,
-    /// Whether no peer was better at some time during the consecutive runs that needed a comparison.
+    /// Whether a peer had an error too, at some time during the consecutive runs that needed a comparison.
     pub(crate) has_shared_error: bool,
 }
 

@@ -133,6 +133,19 @@ impl Group {
         })
     }
 
+    /// Whether a peer also gets no 2xx or 3xx in the check `id`, without failing it.
+    pub(crate) fn shares_error(&self, shared: &Shared, id: CheckId) -> bool {
+        let Some(config) = shared.config.checks.get(id.index()) else { return false };
+        let has_error = |report: &CheckReport| {
+            let lacks_success =
+                report.status.map_or(report.passes.is_none(), |status| !status.is_success());
+            *report.name == *config.name && report.is_passing && lacks_success
+        };
+
+        let mut peers = self.standbys(shared, Some(shared.config.me));
+        peers.any(|peer| self.comparison_of(shared, peer).checks.iter().any(has_error))
+    }
+
     /// Whether this node fails with a status that may be deliberate, while a peer passes.
     #[fault(DeliberateErrorIsSilent = false)]
     pub(crate) fn refuses_clients_alone(&self, shared: &Shared) -> bool {

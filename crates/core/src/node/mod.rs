@@ -309,6 +309,8 @@ impl Node {
     ) {
         let is_worse = reported.needs_comparison()
             && self.groups.iter().any(|group| group.has_better_response(&self.shared, id));
+        let is_shared = reported.needs_comparison()
+            && self.groups.iter().any(|group| group.shares_error(&self.shared, id));
         let outcome = match (reported, is_worse) {
             (RunOutcome::Accepted(_), true) => RunOutcome::Unavailable,
             (RunOutcome::Maintenance, false) => RunOutcome::Inconclusive,
@@ -320,7 +322,7 @@ impl Node {
             check.runs.record(now, outcome, took, load);
             check.runs.record_status(now - took, reported);
             check.runs.has_shared_error =
-                reported.needs_comparison() && (check.runs.has_shared_error || !is_worse);
+                is_shared || check.runs.has_shared_error && reported.needs_comparison();
         }
         self.on_check(now, id, outcome.has_passed() || outcome == RunOutcome::Inconclusive, out);
     }
