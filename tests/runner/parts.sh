@@ -410,6 +410,7 @@ part_installed-busy-site() {
     build_program
     except "$ci_busy_site" -- count tests/installed/busy_site.py
     except "$ci_sensitive_site" -- count tests/installed/sensitive_sites.py
+    count tests/installed/site_changes.py
 }
 
 part_installed-advice() {
