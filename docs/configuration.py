@@ -36,6 +36,7 @@ KINDS = {
     "ip": "IP address",
     "duration": "duration",
     "grace": "`\"auto\"` or duration",
+    "interval": "`\"auto\"` or duration",
     "size": "size",
     "instance-id": "`i-…`",
     "interface-id": "`eni-…`",

@@ -47,7 +47,7 @@ module "vipward" {
       seamless  = true
       probe     = { url = "http://{public}/", status = ["200-499"] }
 
-      configuration = "probe.timeout = '5s'" # a slow page is no outage
+      configuration = "probe.interval = 'auto'\nprobe.timeout = '5s'" # a slow page is no outage
     }
     two = {
       priority  = { lb-a = 190, lb-b = 200 }
@@ -56,7 +56,7 @@ module "vipward" {
       seamless  = true
       probe     = { url = "http://{public}/", status = ["200-499"] }
 
-      configuration = "probe.timeout = '5s'" # a slow page is no outage
+      configuration = "probe.interval = 'auto'\nprobe.timeout = '5s'" # a slow page is no outage
     }
   }
   package            = var.package
@@ -87,6 +87,7 @@ module "vipward" {
     [[checks]]
     name        = "one-site"
     http        = { url = "http://127.0.0.1:80/", status = ["200-499"] }
+    interval    = "auto"
     timeout     = "1s"
     groups      = ["one"]
     comparative = true
@@ -94,6 +95,7 @@ module "vipward" {
     [[checks]]
     name        = "two-site"
     http        = { url = "http://127.0.0.1:80/", status = ["200-499"] }
+    interval    = "auto"
     timeout     = "1s"
     groups      = ["two"]
     comparative = true
