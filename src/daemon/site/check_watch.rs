@@ -66,14 +66,19 @@ async fn watch_results(
     context: Context,
     config: watch::Receiver<Arc<Config>>,
     results: FailureReasons,
-    survey: watch::Receiver<Option<Survey>>,
+    mut survey: watch::Receiver<Option<Survey>>,
     metrics: Metrics,
 ) {
     let mut blind = Alarm::new(AlarmName::CheckBlind, context.inputs.clone());
     let mut alarm = Alarm::new(AlarmName::ServiceCertificate, context.inputs.clone());
     let mut reported_expired = None;
     loop {
-        sleep(RESULT_INTERVAL).await;
+        // The expired certificates must not lag behind the survey's other results.
+        tokio::select! {
+            () = sleep(RESULT_INTERVAL) => {}
+            Ok(()) = survey.changed() => {}
+        }
+
         let config = Arc::clone(&config.borrow());
         let expiring = survey.borrow().as_ref().map(|survey| survey.expiring.clone());
         let (mut problems, mut hidden) = (expiring.unwrap_or_default(), Vec::new());
