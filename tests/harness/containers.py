@@ -22,7 +22,8 @@ INSTALLED = "systemd,systemd-sysv,dbus,python3,iproute2,procps,ca-certificates"
 # The packages in each image's apt cache, which a machine can install without a network.
 CACHED = {
     DEBIAN_12: "nginx-light haproxy logrotate rpm sudo nftables netbase ethtool ipvsadm kmod ufw firewalld git acl"
-    " needrestart certbot pebble podman runc netavark iptables libnginx-mod-stream python3-grpcio",
+    " needrestart certbot pebble podman runc netavark iptables libnginx-mod-stream python3-grpcio"
+    " mariadb-server",
     DEBIAN_13: "nginx-light nftables netbase ethtool ipvsadm kmod",
 }
 ENVIRONMENT = {
