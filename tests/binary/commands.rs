@@ -48,6 +48,7 @@ fn the_schema_is_json_and_has_every_table() {
             "nodes",
             "prevention",
             "security",
+            "site",
             "state",
             "telemetry",
             "timing",
