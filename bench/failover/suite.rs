@@ -217,7 +217,11 @@ fn sampling_cost(samples: u32) -> Duration {
 }
 
 pub(super) fn settings(program: &Path) -> LabSettings {
-    LabSettings { heartbeat: HEARTBEAT_INTERVAL, ..LabSettings::new(program.into()) }
+    LabSettings {
+        heartbeat: HEARTBEAT_INTERVAL,
+        ignores_machine: false,
+        ..LabSettings::new(program.into())
+    }
 }
 
 /// Runs one trial in a new lab, in which the master crashes.

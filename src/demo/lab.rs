@@ -73,6 +73,8 @@ pub struct LabSettings {
     pub rules: Vec<Rule>,
     /// The URL of an OTLP collector for traces and metrics.
     pub collector: Option<String>,
+    /// Whether the daemons supply no checks for a real load balancer on this machine. Release 0.6.0 lacks the key.
+    pub ignores_machine: bool,
 }
 
 impl LabSettings {
@@ -97,6 +99,7 @@ impl LabSettings {
             private_ips: Default::default(),
             rules: Vec::new(),
             collector: None,
+            ignores_machine: true,
         }
     }
 
@@ -487,6 +490,8 @@ fn config_text(
     let collector = settings.collector.as_ref();
     let collector =
         collector.map_or_else(String::new, |url| format!("otlp_endpoint = \"{url}\"\n"));
+    let site =
+        if settings.ignores_machine { "[site]\nignore = [\"supplied-checks\"]\n" } else { "" };
 
     format!(
         r#"cluster = "demo"
@@ -533,7 +538,7 @@ directory = "{directory}/{name}"
 log = "text"
 level = "info"
 {collector}
-{consistency}"#,
+{site}{consistency}"#,
         groups = settings.groups,
         provider = settings.provider,
         heartbeat = settings.heartbeat.as_millis(),

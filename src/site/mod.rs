@@ -19,6 +19,8 @@ mod unloaded;
 mod unverified;
 pub(crate) mod validation;
 
+use std::net::IpAddr;
+
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
 pub(crate) use gaps::{GapKind, gaps};
 pub(crate) use limits::{limited_checks_warning, rejection_warning};
@@ -30,7 +32,7 @@ use vipward_config::{Check, CheckKind, Config};
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, Discovery};
 
-/// The running load balancer to which the configuration refers: by `applied`, its files, or a check.
+/// The running load balancer to which the configuration refers: by `applied`, its files or a check, or else by a VIP.
 pub(crate) fn monitored<'a>(
     config: &Config,
     me: NodeId,
@@ -64,6 +66,16 @@ pub(crate) fn monitored<'a>(
                 .filter(is_checked)
                 .min_by_key(|balancer| balancer.has_own_network())
         })
+        .or_else(|| {
+            let is_wanted = config.allows_supplied_checks() && applied.is_none();
+            found.balancers.iter().find(|balancer| is_wanted && listens_for(balancer, &addresses))
+        })
+}
+
+/// Whether the load balancer is known to receive the clients of one of these addresses.
+pub(crate) fn listens_for(balancer: &Balancer, destinations: &[IpAddr]) -> bool {
+    let Ports { tcp, udp, .. } = Ports::of(&balancer.listeners, destinations);
+    !balancer.has_own_network() && (!tcp.is_empty() || !udp.is_empty())
 }
 
 /// Whether a check names the load balancer, or one of its ports.

@@ -12,8 +12,8 @@ use vipward_config::{Config, VipProbe};
 use vipward_core::NodeId;
 use vipward_core::site::{Judgement, Purpose};
 use vipward_discovery::{Balancer, Listener, Protocol};
-use vipward_host::site::{Description, Observer, Report, send};
-use vipward_sys::http::{HttpClient, HttpOptions, HttpTarget, ProxyProtocol, Trust};
+use vipward_host::site::{Description, Observer, Report, root_request, send};
+use vipward_sys::http::{HttpClient, HttpTarget};
 use vipward_sys::terminal::printable;
 
 use super::certificates::{first_label, ignored_names, own_host_names};
@@ -132,20 +132,10 @@ impl Name {
         master: Option<IpAddr>,
         local: &[IpAddr],
     ) -> Option<Self> {
-        let (frontend, port) = (&listener.frontend, listener.address.port());
+        let port = listener.address.port();
         let external = client_address(listener, local);
         let address = listener.loopback_address().or(external)?;
-
-        let options = HttpOptions {
-            host: Some(name.parse().ok()?),
-            trust: Trust::Any,
-            proxy_protocol: frontend.proxy_protocol.then_some(ProxyProtocol::V1),
-            status: (200..500).collect(),
-            ..HttpOptions::default()
-        };
-        let scheme = if frontend.tls { "https" } else { "http" };
-        let target =
-            format!("{scheme}://{address}/").parse::<HttpTarget>().ok()?.with_options(options);
+        let target = root_request(listener, address, Some(name))?;
 
         let on_master = master.map(|ip| SocketAddr::new(ip, port));
         Some(Self { name: name.to_owned(), target, address, external, on_master })

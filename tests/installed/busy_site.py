@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The file of `init --seamless --probe` on the catalogue's busy site, under systemd. Requires root.
+"""The file of `init` on the catalogue's busy site, under systemd. Requires root.
 
 The sessions' server never fails, so all sessions survive without the comparative check. They must also survive with it.
 """

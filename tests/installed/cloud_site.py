@@ -1,4 +1,4 @@
-"""A site of the catalogue in a VPC, with the file of `init --seamless --probe`, and the runner of its cases."""
+"""A site of the catalogue in a VPC, with the file of `init`, and the runner of its cases."""
 
 import argparse
 import json
@@ -57,7 +57,7 @@ class CloudSite(InstalledCluster[Machine]):
             machine.wait_booted()
 
     def initialize(self, *further_options: str) -> Configuration:
-        options = [f"--region {REGION} --endpoint-url {self.cloud.url} --seamless --probe", *further_options]
+        options = [f"--region {REGION} --endpoint-url {self.cloud.url}", *further_options]
         if "witness" in self.machines:
             options.append(f"--witness {ADDRESSES['witness']}")
         else:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The file of `init --seamless --probe` on the catalogue's sensitive sites, under systemd. Requires root.
+"""The file of `init` on the catalogue's sensitive sites, under systemd. Requires root.
 
 Without vipward, each site serves every request of its client. It must also do so with vipward, through a reload and a
 restart of the standby's daemon, while no VIP moves and nobody is paged. Afterwards, a failover must still work.
@@ -19,16 +19,15 @@ from typing import Any
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from cloud_site import ADDRESSES, CloudSite, run_cases  # noqa: E402
 from harness.catalogue import backend, sensitive  # noqa: E402
+from harness.catalogue.configurations import Configuration  # noqa: E402
 from harness.catalogue.sites import PRIVATE_KEY  # noqa: E402
-from harness.cluster import BALANCERS, CONFIG  # noqa: E402
+from harness.cluster import BALANCERS  # noqa: E402
 from harness.site import ROUTER, Machine  # noqa: E402
 from harness.waiting import require, wait  # noqa: E402
 
 VIP = "10.0.1.50"
 # Longer than a limit needs to reject a probe, and the probe then needs to page.
 OBSERVATION_SECONDS = 30
-# nginx's default `fail_timeout`, and a margin.
-FAIL_TIMEOUT_SECONDS = 12
 SECURE_BINDS = ["bind :80", f"bind :443 ssl crt {sensitive.CERTIFICATE_DIRECTORY}/", "monitor-uri /healthz"]
 
 
@@ -46,6 +45,14 @@ class Site(CloudSite):
         self.boot(install_site)
         for name in BALANCERS:
             wait(f"{name} to serve without vipward", partial(is_served, ADDRESSES[name]))
+
+    def form_cluster(self, configuration: Configuration) -> None:
+        super().form_cluster(configuration)
+        # Priority decides only among the nodes that are eligible at the first election.
+        self.balancers.sort(key=lambda machine: machine is self.master())
+
+    def master(self) -> Machine:
+        return self.machines[str(self.cloud.owner(VIP))]
 
     def deploy(self, write: Callable[[Machine], None]) -> None:
         for machine in self.balancers:
@@ -113,19 +120,13 @@ def backends_without_get(name: str, site: Site) -> None:
     servers = [f"{host}:{port}" for port in sensitive.BACKEND_PORTS]
     site.install(lambda machine: example.write(machine, servers), example.is_served)
 
-    if name == "nginx+websockets":
-        # EXEMPTION: this site's client starts one `fail_timeout` after `init`. Reason: Nothing shows that the backends close
-        # a GET until `init` has sent one, which nginx holds against them (docs/probe.md).
+    with site.undisturbed(example.is_served, ADDRESSES["lb-a"]):
         configuration = site.initialize()
-        time.sleep(FAIL_TIMEOUT_SECONDS)
-    else:
-        with site.undisturbed(example.is_served, ADDRESSES["lb-a"]):
-            configuration = site.initialize()
 
     site.form_cluster(configuration)
     site.exercise(example.is_served)
-    is_comment = "\n# probe.http" in site.first.read(CONFIG)
-    require(is_comment == example.fails_probe, f"`init` has misjudged the probe:\n{configuration.output}")
+    has_get = any(check["comparative"] for check in site.status(site.first)["checks"])
+    require(example.answers_get or not has_get, f"the master requests the site:\n{configuration.output}")
     site.require_failover(example.is_served)
 
 

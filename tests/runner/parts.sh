@@ -189,6 +189,7 @@ readonly ci_habit="is rewritten while"
 readonly ci_discovery=nginx+directory
 readonly ci_busy_site=nginx+one-vip+deploy
 readonly ci_sensitive_site=haproxy+connection-limit
+readonly ci_supplied_checks=nginx+stopped
 readonly ci_lvs_nftables="first command serves"
 readonly ci_lvs=("director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes" "non-local address" "loop waits")
 
@@ -386,6 +387,7 @@ part_installed-short() {
     count tests/installed/discovery.py "$VIPWARD" "$ci_discovery"
     count tests/installed/busy_site.py "$ci_busy_site"
     count tests/installed/sensitive_sites.py "$ci_sensitive_site"
+    count tests/installed/supplied_checks.py "$ci_supplied_checks"
 }
 
 part_chaos-seeds() { chaos --first 675340884 --count 100; }
@@ -411,6 +413,7 @@ part_installed-busy-site() {
     except "$ci_busy_site" -- count tests/installed/busy_site.py
     except "$ci_sensitive_site" -- count tests/installed/sensitive_sites.py
     count tests/installed/site_changes.py
+    except "$ci_supplied_checks" -- count tests/installed/supplied_checks.py
 }
 
 part_installed-advice() {

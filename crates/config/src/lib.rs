@@ -37,6 +37,7 @@ mod scalars;
 mod schema;
 mod shell;
 mod stable_ids;
+mod supplied;
 mod typed;
 mod validate;
 mod vips;

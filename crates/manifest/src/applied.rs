@@ -64,6 +64,12 @@ impl Load {
         Some(Instance::of(Process::read(pid)?).load())
     }
 
+    /// Whether the same process is still running, and has loaded its files again. Blocks.
+    #[must_use]
+    pub fn is_superseded(self) -> bool {
+        Self::latest(self.balancer).is_some_and(|latest| latest != self)
+    }
+
     /// Whether both are loads of the same load balancer process.
     pub(crate) fn is_of_same_process(self, other: Self) -> bool {
         self.balancer == other.balancer

@@ -52,9 +52,7 @@ pub(super) fn settings(text: &str) -> Option<DiscoveredSettings> {
         let Some(probe) = target.and_then(|it| subject.probe(&it)) else { continue };
 
         settings.group_lines.insert(group.name.clone(), vec![probe.to_toml()]);
-        if !probe.is_disabled() {
-            rules.push(format!("TCP {} from all nodes to the VIP (probe)", probe.port));
-        }
+        rules.push(format!("TCP {} from all nodes to the VIP (probe)", probe.port));
         probes.push(probe);
     }
     rules.dedup();

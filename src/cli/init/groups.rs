@@ -54,7 +54,7 @@ fn rotated_ranking(args: &ClusterArgs, index: usize) -> Vec<usize> {
 /// The probe of the group at `index`. A single `--probe` without a URL applies to every group.
 fn probe(args: &ClusterArgs, index: usize, vips: &[Vip]) -> Result<Option<HttpTarget>, String> {
     match args.probes.get(index).or(args.probes.first()) {
-        None => Ok(None),
+        None => Ok(args.default_probe(vips).filter(|_| !args.no_probe)),
         Some(ProbeArg::Url(url)) => Ok(Some(url.as_ref().clone())),
         Some(ProbeArg::Auto) => args.default_probe(vips).map(Some).ok_or_else(|| {
             let required = match args.active_active {

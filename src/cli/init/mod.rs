@@ -151,8 +151,8 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     steps.extend(dns::step(&config));
     steps.push(next_steps::join(&plan, name, dir.as_deref(), token.is_some()));
 
-    let recommendations = next_steps::recommendations(&plan);
-    let guidance = Guidance { token, summary: plan.service.summary, recommendations, steps };
+    let recommendation = next_steps::recommendation(&plan).map(str::to_owned);
+    let guidance = Guidance { token, summary: plan.service.summary, recommendation, steps };
     finish(&installation, &host, guidance, start, json)
 }
 
@@ -231,7 +231,7 @@ fn finish(
 
     started?;
     let name = node.map(|node| &node.name);
-    let steps: Vec<_> = guidance.steps.iter().chain(&guidance.recommendations).collect();
+    let steps: Vec<_> = guidance.steps.iter().chain(&guidance.recommendation).collect();
     Ok(print::json(
         &serde_json::json!({ "ok": true, "node": name, "files": files, "next_steps": steps }),
     ))

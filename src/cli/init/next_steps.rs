@@ -19,7 +19,7 @@ pub(super) struct Guidance {
     pub(super) token: Option<String>,
     /// What discovery has found.
     pub(super) summary: Option<String>,
-    pub(super) recommendations: Option<String>,
+    pub(super) recommendation: Option<String>,
     /// What the operator must do, in order.
     pub(super) steps: Vec<String>,
 }
@@ -32,7 +32,7 @@ impl Guidance {
             self.summary.clone(),
             Some(written.join("\n")),
             self.token.clone(),
-            self.recommendations.clone(),
+            self.recommendation.clone(),
         ];
         paragraphs.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     }
@@ -79,24 +79,13 @@ pub(super) fn preparations(
     steps
 }
 
-/// The recommended features that the plan lacks.
-pub(super) fn recommendations(plan: &Plan) -> Option<String> {
-    let mut missing = Vec::new();
-    if plan.seamless == Some(false) {
-        let failback =
-            if plan.is_active_active() { ", and each failback breaks connections" } else { "" };
-        missing.push(format!(
-            "--seamless: without it, clients wait seconds for the cloud when the load balancer fails{failback} (docs/seamless.md)"
-        ));
-    }
-    if plan.groups.iter().all(|it| it.probe.is_none()) {
-        missing.push(
-            "--probe: without it, no alarm reports a firewall or route that blocks the VIP (docs/probe.md)".to_owned(),
-        );
-    }
-
-    (!missing.is_empty())
-        .then(|| format!("Recommended, but not enabled:\n  {}", missing.join("\n  ")))
+/// Recommends the probe, if it could not be the default.
+pub(super) fn recommendation(plan: &Plan) -> Option<&'static str> {
+    let is_undecided = !plan.is_probe_given && !plan.is_probe_declined;
+    (is_undecided && plan.service.probes.is_empty()).then_some(
+        "Recommended for an HTTP service, but not enabled:\n  \
+         --probe URL: without it, no alarm reports a firewall or route that blocks the VIP (docs/probe.md)",
+    )
 }
 
 /// How to configure the nodes other than `me`. Unless the token is displayed, the step names the command that prints it.

@@ -34,11 +34,16 @@ pub(super) struct ClusterArgs {
     /// fails, the other VIPs keep serving without the cloud's API.
     #[arg(long)]
     pub(super) active_active: bool,
-    /// Let the standby accept the connections that the master would refuse. Recommended for cloud VIPs.
+    /// Let the standby accept the connections that the master would refuse. This is the default for nginx or HAProxy
+    /// with a cloud VIP.
     #[arg(long)]
     pub(super) seamless: bool,
-    /// Request this URL from the other nodes, to detect outages of the VIP. Recommended. Default: `/` on the first
-    /// VIP. An Elastic IP, or an undiscovered port other than 80, 443, 8080 and 8443, requires the URL.
+    /// Do not let the standby accept the master's connections.
+    #[arg(long, conflicts_with = "seamless")]
+    pub(super) no_seamless: bool,
+    /// Request this URL from the other nodes, to detect outages of the VIP. Default: `/` on the first VIP, if that
+    /// request passes on this machine. An Elastic IP, or an undiscovered port other than 80, 443, 8080 and 8443,
+    /// requires the URL.
     ///
     /// If the request passes on the local load balancer, it also becomes a comparative check, which fails over when
     /// only the master returns errors.
@@ -46,6 +51,9 @@ pub(super) struct ClusterArgs {
     /// With `--active-active`, each VIP has its own probe. To specify URLs, repeat the option in the order of `--vip`.
     #[arg(long = "probe", value_name = "URL", num_args = 0..=1, default_missing_value = ProbeArg::AUTO)]
     pub(super) probes: Vec<ProbeArg>,
+    /// Write no probe.
+    #[arg(long, conflicts_with = "probes")]
+    pub(super) no_probe: bool,
     /// The load balancer software. Default: each one that is accepting clients, or else nginx.
     #[arg(long, value_name = "SOFTWARE", ignore_case = true)]
     pub(super) balancer: Option<Balancer>,

@@ -20,6 +20,9 @@ pub(super) struct Plan {
     pub(super) groups: Vec<Group>,
     /// `None` if the bridge would cover no VIP.
     pub(super) seamless: Option<bool>,
+    /// Whether the user has asked for the probe. Otherwise, it is written only after a successful test.
+    pub(super) is_probe_given: bool,
+    pub(super) is_probe_declined: bool,
     pub(super) balancer: Balancer,
     /// Whether the user has named the software. Otherwise, the running one replaces the default.
     pub(super) is_balancer_given: bool,
@@ -96,7 +99,9 @@ impl Plan {
         let given_port = args.ports.first().copied();
         let port = given_port.unwrap_or(DEFAULT_PORT);
         let plan = Self {
-            seamless: args.can_bridge().then_some(args.seamless),
+            seamless: args.can_bridge().then_some(!args.no_seamless),
+            is_probe_given: !args.probes.is_empty(),
+            is_probe_declined: args.no_probe,
             groups: groups::plan(&args)?,
             cluster: args.cluster,
             balancers,

@@ -207,19 +207,19 @@ impl Dialogue<'_> {
     }
 
     fn recommended_features(&mut self) -> Result<(), String> {
-        if !self.args.seamless && self.args.can_bridge() {
-            self.args.seamless = self.confirm(
+        if !self.args.seamless && !self.args.no_seamless && self.args.can_bridge() {
+            self.args.no_seamless = !self.confirm(
                 "Let the standby serve as soon as the load balancer fails (seamless)?",
                 "yes",
             )?;
         }
 
-        if !self.args.probes.is_empty()
-            || !self.confirm(
-                "Probe the VIP over HTTP from the other nodes, to detect outages?",
-                "yes",
-            )?
-        {
+        if !self.args.probes.is_empty() || self.args.no_probe {
+            return Ok(());
+        }
+        let question = "Probe the VIP over HTTP from the other nodes, to detect outages?";
+        self.args.no_probe = !self.confirm(question, "yes")?;
+        if self.args.no_probe {
             return Ok(());
         }
         if self.args.has_default_probes() {
@@ -232,7 +232,8 @@ impl Dialogue<'_> {
             false => "The VIP's public IP, or the service's URL",
         };
         self.ask(question, Some("no probe"), |args, text| {
-            if text != "no probe" {
+            args.no_probe = text == "no probe";
+            if !args.no_probe {
                 args.probes =
                     text.split_whitespace().map(|it| probe(args, it)).collect::<Result<_, _>>()?;
             }

@@ -52,7 +52,7 @@ impl Service {
 
         Self {
             checks: checks.collect(),
-            probes: plan.groups.iter().filter_map(probe).collect(),
+            probes: plan.groups.iter().filter(|_| plan.is_probe_given).filter_map(probe).collect(),
             files: proxy.map(|proxy| match &plan.config_dir {
                 None => Recommendation::new(proxy),
                 Some(ConfigDir(None)) => Recommendation::default(),
@@ -75,7 +75,6 @@ impl Service {
         let Some(me) = me else {
             service.add_queue_check(plan, proxy, &[]);
             service.state_assumptions(proxy, "this machine is not one of the load balancers");
-            service.warn_about_untested_probes();
             return Ok(service);
         };
 
@@ -139,7 +138,6 @@ impl Service {
             service.state_assumptions(proxy, &fit::why_unknown(&found));
         }
 
-        service.warn_about_untested_probes();
         service.warnings.append(&mut subject.warnings);
         let mut seen = BTreeSet::new();
         service.warnings.retain(|it| seen.insert(it.clone()));
@@ -248,7 +246,8 @@ impl Service {
 
         // The user has named two ports, so the probed one may be translated to the other.
         let port = target.port();
-        if plan.given_port.is_some_and(|given| given != port)
+        if plan.is_probe_given
+            && plan.given_port.is_some_and(|given| given != port)
             && !subject.ports().tcp.contains(&port)
         {
             self.warnings.push(format!(
@@ -257,7 +256,12 @@ impl Service {
             return;
         }
 
-        match subject.probe(target) {
+        let probe = subject.probe(target);
+        if !plan.is_probe_given && !probe.as_ref().is_some_and(Probe::has_passed) {
+            return;
+        }
+
+        match probe {
             Some(probe) => {
                 self.checks.extend(subject.comparative_check(&group.name, &probe));
                 self.probes.insert(group.name.clone(), probe)
@@ -265,12 +269,6 @@ impl Service {
             None => self.probes.remove(&group.name),
         };
         self.warnings.append(&mut subject.warnings);
-    }
-
-    fn warn_about_untested_probes(&mut self) {
-        if self.probes.values().any(Probe::is_assumed) {
-            self.warnings.push(fit::omitted_check_warning("the probe was not tested"));
-        }
     }
 
     pub(super) fn is_all_bridged(&self, plan: &Plan) -> bool {

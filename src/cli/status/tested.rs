@@ -11,7 +11,7 @@ pub(super) fn write_ignored(page: &mut String, facts: &[String]) -> fmt::Result 
     if facts.is_empty() {
         return Ok(());
     }
-    writeln!(page, "not compared: {} (`site.ignore`)", facts.join(", "))
+    writeln!(page, "ignored: {} (`site.ignore`)", facts.join(", "))
 }
 
 pub(super) fn write(page: &mut String, groups: &[GroupDocument]) -> fmt::Result {

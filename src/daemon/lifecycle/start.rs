@@ -165,7 +165,8 @@ impl Daemon {
     ) -> Result<(), RunError> {
         let hangup = reload::listen(SignalKind::hangup()); // An unhandled SIGHUP would be fatal.
 
-        let identified = identify_at_start(options).await?;
+        let mut identified = identify_at_start(options).await?;
+        crate::daemon::site::supply::restore(&mut identified.config, identified.me).await;
         let NodeIdentity { config, name, me } = &identified;
         for warning in &config.warnings {
             let _ = writeln!(std::io::stderr(), "warning: {warning}"); // stderr may be closed.

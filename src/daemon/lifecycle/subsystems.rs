@@ -30,6 +30,7 @@ use crate::daemon::lvs::directors::Directors;
 use crate::daemon::peers::listen_watch;
 use crate::daemon::peers::queries;
 use crate::daemon::site::check_watch;
+use crate::daemon::site::supply::{self, Supply};
 use crate::daemon::site::vip_probe::{self, GroupProbe, ProbeResults, VipProbes};
 use crate::daemon::telemetry::event_sink;
 use crate::daemon::telemetry::gauges::Gauges;
@@ -46,6 +47,7 @@ const RELOAD_CAPACITY: usize = 16;
 pub(crate) struct Subsystems {
     pub(crate) handler: Arc<AdminHandler>,
     pub(crate) reload_requests: mpsc::Receiver<api::ReloadRequest>,
+    pub(crate) supply: watch::Receiver<Supply>,
     checks: checks::Handle,
     check_watch: watch::Sender<Arc<Config>>,
     consistency: consistency::Handle<queries::LinkPeers>,
@@ -204,6 +206,9 @@ impl Subsystems {
         let node = daemon.identified.name.clone();
         context.spawn(former_arbiter::run(config.clone(), node, Arc::clone(&handler)));
         check_watch::spawn(context, &handler, metrics);
+        let (supplier, supply) =
+            watch::channel(Supply { checks: config.supplied_checks(), load: None });
+        context.spawn(supply::run(Arc::clone(&handler), supplier));
         crate::daemon::host::resets::spawn(context, check_watch.subscribe(), Arc::clone(&handler));
         context
             .spawn(crate::daemon::lvs::role::follow(Arc::clone(&handler), lvs.is_master.clone()));
@@ -212,6 +217,7 @@ impl Subsystems {
         Ok(Self {
             handler,
             reload_requests,
+            supply,
             checks,
             check_watch,
             consistency,
@@ -231,8 +237,7 @@ impl Subsystems {
     pub(crate) fn reload(&mut self, config: &Config, me: NodeId) {
         // Not before the core's reload: the core ignores reports about unknown addresses, and they are not repeated.
         self.kernel.reload(config);
-        self.checks.reload(config);
-        self.check_watch.send_replace(Arc::new(config.clone()));
+        self.reload_checks(config);
         update_if_changed(&self.probes, vip_probe::configured(config, me));
         self.notifications.reload(config);
         self.consistency.reload(config);
@@ -241,6 +246,12 @@ impl Subsystems {
         self.prevention.reload(config);
         update_if_changed(&self.notices, config.prevention.notices);
         self.drills.reload(config);
+    }
+
+    /// Follows a change to the core's list of checks.
+    pub(crate) fn reload_checks(&mut self, config: &Config) {
+        self.checks.reload(config);
+        self.check_watch.send_replace(Arc::new(config.clone()));
     }
 
     /// Stops everything after the core has stopped. Hooks come last, because no peer waits for them.

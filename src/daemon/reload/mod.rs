@@ -3,6 +3,7 @@
 
 mod addresses;
 pub(super) mod limits;
+mod supplied;
 pub(super) mod unloaded_file;
 
 use std::path::Path;
@@ -110,6 +111,7 @@ pub(super) async fn handle_signals(
             () = arrived(&mut interrupt) => reloader.stop().await,
             () = arrived(&mut hangup) => drop(reloader.reload(false, None).await),
             Some(request) = reloader.subsystems.reload_requests.recv() => reloader.answer(request).await,
+            Ok(()) = reloader.subsystems.supply.changed() => supplied::install(reloader.daemon, reloader.subsystems).await,
             _ = pace.tick() => reloader.recheck().await,
         }
     }
@@ -347,7 +349,9 @@ impl Reloader<'_> {
         }
         let new = identify_in(config, &self.daemon.options.config, Some(node)).await;
         let new = new.map_err(|error| Redacted::new(UNUSABLE_SETTINGS, error.to_string()))?;
-        let new = new.in_places_of(&self.daemon.identified);
+        let mut new = new.in_places_of(&self.daemon.identified);
+        // Their supplier withdraws those that the new file makes unnecessary.
+        new.config.set_supplied_checks(self.daemon.identified.config.supplied_checks());
 
         let mut refusals = restart_only_changes(
             &self.daemon.identified.config,

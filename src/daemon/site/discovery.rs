@@ -14,6 +14,7 @@ use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::Load;
 use vipward_sys::{clock, procfs};
 
+use super::supply::lacks_checks;
 use crate::daemon::admin::handler::AdminHandler;
 use crate::site::{self, GapKind};
 
@@ -66,8 +67,9 @@ pub(crate) async fn watch(
         ));
 
         if state == examined && clock::now() < due {
-            // The checks need the new process soon after a restart.
-            if handler.reasons.balancer().is_some_and(|it| !is_running(&it)) {
+            // The checks need the new process soon after a restart, and the supplied checks after its first start.
+            let balancer = handler.reasons.balancer();
+            if balancer.map_or_else(|| lacks_checks(&config, me), |it| !is_running(&it)) {
                 discover(&config, me, &handler).await;
             }
             continue;
@@ -114,7 +116,8 @@ async fn owned_vips(config: &Config, handler: &AdminHandler) -> Vec<IpAddr> {
 /// Describes the load balancer to the health checks, and returns the gaps. If it is not running, the last description stays.
 async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> Vec<String> {
     let has_bridge = config.groups.iter().any(|it| it.seamless.is_some());
-    if config.consistency.files.is_empty() && !has_bridge && config.checks_of(me).next().is_none() {
+    let has_checks = config.checks_of(me).next().is_some() || lacks_checks(config, me);
+    if config.consistency.files.is_empty() && !has_bridge && !has_checks {
         return Vec::new();
     }
 

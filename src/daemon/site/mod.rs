@@ -6,4 +6,5 @@ pub(super) mod discovery;
 pub(super) mod facts;
 pub(super) mod input_watch;
 mod own_change;
+pub(super) mod supply;
 pub(super) mod vip_probe;

@@ -6,6 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use tokio::time::timeout;
+use vipward_config::CheckKind;
 use vipward_discovery::{Balancer, HEALTH_LISTENER, Listener, Protocol, Proxy, Purpose};
 use vipward_sys::clock;
 use vipward_sys::http::HttpTarget;
@@ -97,10 +98,32 @@ fn port_check_name(proxy: Proxy) -> String {
     format!("{}-port", proxy.name())
 }
 
+/// A test of whether the load balancer responds, which has passed.
+enum PortTest {
+    Request(Request),
+    Handshake(SocketAddr),
+}
+
 impl Subject<'_> {
     /// The check that the load balancer responds. Warns unless that check can safely fail a frozen process over.
     pub(crate) fn port_check(&mut self) -> Option<CheckTable> {
-        let name = port_check_name(self.proxy);
+        Some(match self.port_test()? {
+            PortTest::Request(request) => {
+                CheckTable::http(port_check_name(self.proxy), &request, FATAL)
+            }
+            PortTest::Handshake(address) => CheckTable::tcp(self.proxy, address),
+        })
+    }
+
+    /// The same check, for the daemon to supply.
+    pub(crate) fn port_check_kind(&mut self) -> Option<CheckKind> {
+        Some(match self.port_test()? {
+            PortTest::Request(request) => CheckKind::Http { url: request.target(None)? },
+            PortTest::Handshake(addr) => CheckKind::Tcp { addr },
+        })
+    }
+
+    fn port_test(&mut self) -> Option<PortTest> {
         let is_uncounted = |it: &&Listener| !it.frontend.counts_connections;
         let is_unlimited = |it: &&Listener| {
             // A status listener inherits `maxconn` from the defaults, but clients cannot fill it.
@@ -111,7 +134,7 @@ impl Subject<'_> {
         let mut listeners: Vec<_> = self.listeners.iter().filter(is_uncounted).collect();
         listeners.sort_by_key(|it| !is_unlimited(it));
         if let Some(request) = listeners.into_iter().find_map(|it| self.rejected_request(it)) {
-            return Some(CheckTable::http(name, &request, FATAL));
+            return Some(PortTest::Request(request));
         }
 
         self.warnings.push(format!(
@@ -124,7 +147,7 @@ impl Subject<'_> {
         // A handshake detects a closed listener while a process lingers. The load balancer never accepts it.
         let address = self.services().filter(is_unlimited).find_map(Listener::loopback_address)?;
         let handshake = block_on(async { timeout(TIMEOUT, knock(address)).await });
-        matches!(handshake, Ok(Ok(Ok(())))).then(|| CheckTable::tcp(self.proxy, address))
+        matches!(handshake, Ok(Ok(Ok(())))).then_some(PortTest::Handshake(address))
     }
 
     /// The check of the user's own URL. Fails if the load balancer rejects every form of the request.

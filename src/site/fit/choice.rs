@@ -8,7 +8,7 @@ use vipward_discovery::{Balancer, Discovery, Frontend, Listener, Proxy};
 use crate::blocking::block_on;
 use crate::site::{Ports, local_addresses};
 
-pub(super) const PUBLIC_PORTS: [u16; 2] = [80, 443];
+pub(crate) const PUBLIC_PORTS: [u16; 2] = [80, 443];
 /// How many of a container's own port numbers are tried on the host.
 const MAX_TRACED_PORTS: usize = 16;
 

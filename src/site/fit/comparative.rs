@@ -33,16 +33,19 @@ impl Probe {
 }
 
 impl Subject<'_> {
-    /// Returns `None`, with a warning, unless the check passes and is harmless. A disabled probe has its own warning.
+    /// Returns `None` unless the check passes and is harmless. The daemon then looks for a request to supply.
     pub(crate) fn comparative_check(&mut self, group: &str, probe: &Probe) -> Option<CheckTable> {
-        if probe.is_disabled() {
+        if probe.is_assumed() || probe.request.is_malformed {
             return None;
         }
 
         match self.tested_request(probe) {
             Ok(request) => Some(probe.check_with(group, &request)),
             Err(reason) => {
-                self.warn(&omitted_check_warning(&reason));
+                self.warn(&format!(
+                    "the comparative check was omitted, because {reason}. Unless the daemon finds a suitable page, a \
+                     master that returns only errors keeps the VIP (docs/site.md#supplied-checks)"
+                ));
                 None
             }
         }
@@ -75,10 +78,6 @@ impl Subject<'_> {
             .zip(client_address(listener, &self.local))
             .ok_or_else(|| format!("the listener {} has no loopback address", listener.address))?;
 
-        if request.is_malformed {
-            return Err("no ordinary request succeeded".to_owned());
-        }
-
         let status_at = |address| {
             let status = request.send_within(*timeout, address, None);
             status.map_err(|failure| format!("the probe's request fails on {address} ({failure})"))
@@ -89,18 +88,11 @@ impl Subject<'_> {
         }
 
         match (status_at(external)?, status_at(address)?) {
-            (_, TOO_MANY_REQUESTS) => Err("the probe's request gets status 429".to_owned()),
+            (TOO_MANY_REQUESTS, _) | (_, TOO_MANY_REQUESTS) => Ok(address),
             (expected, status) if status != expected => Err(format!(
                 "the probe's request gets status {status} on {address}, but {expected} on {external}"
             )),
             _ => Ok(address),
         }
     }
-}
-
-pub(crate) fn omitted_check_warning(reason: &str) -> String {
-    format!(
-        "the comparative check was omitted, because {reason}. Without it, a master that returns only errors keeps the \
-         VIP (docs/checks-and-hooks.md#fail-over-on-errors)"
-    )
 }

@@ -21,11 +21,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 pub(crate) use checks::CheckTable;
-pub(crate) use choice::{choose, second_program, trace_published_ports};
-pub(crate) use comparative::omitted_check_warning;
+pub(crate) use choice::{PUBLIC_PORTS, choose, second_program, trace_published_ports};
 pub(crate) use files::access_warning;
 pub(crate) use probe::Probe;
-pub(crate) use route::review_checks;
+pub(crate) use route::{is_cached, review_checks};
 pub(crate) use summary::{headline, incomplete, second_program_warning, why_unknown};
 use vipward_config::Config;
 use vipward_core::{NodeId, Timestamp};

@@ -60,13 +60,13 @@ impl Probe {
         Self { request, timeout, outcome, port, listener: Some(listener.clone()) }
     }
 
-    pub(crate) fn is_assumed(&self) -> bool {
+    pub(super) fn is_assumed(&self) -> bool {
         self.outcome == Outcome::Assumed
     }
 
-    /// Whether the probe is written only as a comment.
-    pub(crate) fn is_disabled(&self) -> bool {
-        matches!(self.outcome, Outcome::BackendsFail | Outcome::Grpc)
+    /// Whether this machine's load balancer has answered the request.
+    pub(crate) fn has_passed(&self) -> bool {
+        self.outcome < Outcome::Untested
     }
 
     /// Which site was chosen, if the listener has several.
@@ -86,7 +86,6 @@ impl Probe {
     pub(super) fn describe(&self) -> String {
         let scope = match self.outcome {
             Outcome::Forwarded => "tests the VIP and the route to a backend".to_owned(),
-            Outcome::BackendsFail | Outcome::Grpc => "is written only as a comment".to_owned(),
             Outcome::Passes => "tests the VIP; whether it reaches a backend is unknown".to_owned(),
             Outcome::Inconclusive(status) | Outcome::PlainRedirect(status) => {
                 format!("tests the VIP, but status {status} may not come from a backend")
@@ -103,15 +102,11 @@ impl Probe {
     }
 
     pub(crate) fn to_toml(&self) -> String {
-        let mut keys = vec![format!("probe.http = {}", self.request.to_toml())];
-        keys.push("probe.interval = \"auto\"".to_owned());
-        keys.push(format!("probe.timeout = \"{:?}\"", VipProbe::SLOW_PAGE_TIMEOUT));
-
-        if self.is_disabled() {
-            let reason = "Enable the probe only if the backends answer its request. Otherwise they may be taken out of service.";
-            return format!("# {reason}\n# {}", keys.join("\n# "));
-        }
-        keys.join("\n")
+        format!(
+            "probe.http = {}\nprobe.interval = \"auto\"\nprobe.timeout = \"{:?}\"",
+            self.request.to_toml(),
+            VipProbe::SLOW_PAGE_TIMEOUT
+        )
     }
 }
 
@@ -128,13 +123,9 @@ enum Outcome {
     PlainRedirect(u16),
     /// A success on a route without a backend, such as a default site.
     LocalContent,
-    /// The request has failed at a backend. If it is repeated, the load balancer may take healthy backends out of service.
-    BackendsFail,
-    /// The request was not sent, because a single one can have that effect on gRPC servers.
-    Grpc,
     /// A redirect or a client error on a route without a backend. It still proves that the VIP works.
     LocalStatus(u16),
-    /// Only a malformed request gets a response.
+    /// No ordinary request has passed, or none is known to be harmless. The load balancer rejects a malformed one itself.
     Malformed,
     /// The listener is bound to a VIP that this node does not have.
     Untested,
@@ -158,11 +149,6 @@ impl Outcome {
                 Self::PlainRedirect(status)
             }
             (&Err(Failure::Status(status @ 300..500)), _) => Self::Inconclusive(status),
-            (Err(Failure::Status(503)), _) if listener.frontend.lacks_default_backend => {
-                return None;
-            }
-            (Err(Failure::Status(502..=504)), _) => Self::BackendsFail,
-            (Err(Failure::Timeout(_)), _) if may_speak_http(listener) => Self::BackendsFail,
             (Err(_), _) => return None,
         })
     }
@@ -270,47 +256,23 @@ impl Subject<'_> {
             ));
         };
 
-        let fix = "so it does not test the backends; to test them, set a working URL and `host` in `probe.http` (docs/probe.md)";
-        let request = probe.request.describe();
-        match probe.outcome {
-            Outcome::Forwarded
-            | Outcome::Passes
-            | Outcome::Inconclusive(_)
-            | Outcome::PlainRedirect(_)
-            | Outcome::LocalContent
-            | Outcome::LocalStatus(_)
-            | Outcome::Assumed => {}
-            Outcome::BackendsFail => {
-                self.warn(&disabled_warning(&format!("{request} has failed at a backend (nginx may now avoid it for its `fail_timeout`)")));
-            }
-            Outcome::Grpc => {
-                self.warn(&disabled_warning(&format!(
-                    "{request} leads to a gRPC server, which may reset it"
-                )));
-            }
-            Outcome::Malformed => self.warn(&format!(
-                "no ordinary request succeeded. The probe sends a malformed one, {fix}"
-            )),
-            Outcome::Untested => self.warn(&format!(
-                "the probe cannot be tested without the VIP. It sends a malformed request, {fix}"
-            )),
+        if probe.outcome == Outcome::Untested {
+            self.warn(
+                "the probe cannot be tested without the VIP. It sends a malformed request, so it does not test the \
+                 backends; to test them, set a working URL and `host` in `probe.http` (docs/probe.md)",
+            );
         }
     }
 }
 
-fn disabled_warning(reason: &str) -> String {
-    format!(
-        "the probe is written only as a comment, because {reason}, and repeated failures can take healthy backends out of \
-         service. Until you enable it, no alarm reports an unreachable VIP, and a master that returns only errors keeps \
-         the VIP. Once you have a URL that works, uncomment the probe with that URL in vipward.toml on every node, and run \
-         `sudo vipward reload` (docs/probe.md#backends-that-do-not-answer-a-get)"
-    )
-}
-
 /// Sends `request` with the timeout that the daemon would use. Returns `None` if the request is unusable.
 fn test_request(mut request: Request, listener: &Listener, address: SocketAddr) -> Option<Probe> {
-    if route_of(&request, listener) == Some(Route::Grpc) {
-        return Some(Probe::of(listener, request, Outcome::Grpc));
+    // This node may have clients. The daemon tries such a route on a standby, unless the user has chosen a page on it.
+    let is_chosen_page = request.target(None)?.path() != "/";
+    match route_of(&request, listener) {
+        Some(Route::Upgrade) if is_chosen_page => {}
+        Some(route) if !route.tolerates_get() => return None,
+        Some(_) | None => {}
     }
 
     let strict = Request { status: vec![200..=299], ..request.clone() };

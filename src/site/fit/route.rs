@@ -85,7 +85,7 @@ fn loopback_ip(request: &HttpTarget) -> Option<IpAddr> {
 }
 
 /// Whether the load balancer may answer a request to a loopback address from its cache.
-pub(super) async fn is_cached(request: &HttpTarget, listeners: &[Listener]) -> bool {
+pub(crate) async fn is_cached(request: &HttpTarget, listeners: &[Listener]) -> bool {
     let Some(ip) = loopback_ip(request) else { return false };
     let Some(listener) = on_port(listeners, request.port()).find(|listener| listener.accepts(ip))
     else {

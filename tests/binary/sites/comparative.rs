@@ -39,7 +39,6 @@ fn the_comparative_check_is_written_only_if_it_passes() {
                 "listen 80; if ($remote_addr = 127.0.0.1) { return 502; } return 200;",
                 "fails on 127.0.0.1:80 (status 502)",
             ),
-            ("listen 80; return 429;", "gets status 429"),
             ("listen 80; if ($remote_addr = 127.0.0.1) { return 403; } return 200;", "status 403"),
             ("listen 10.0.1.10:80; listen 10.0.1.60:80; return 200;", "no loopback address"),
         ] {

@@ -223,25 +223,24 @@ fn a_probe_that_may_disable_the_backends_is_only_a_comment() {
             "listen 443 ssl; ssl_certificate ROOT/site.pem; ssl_certificate_key ROOT/site.pem;";
         let redirected = format!("listen 80; return 301 https://$host/; }} server {{ {tls} {grpc}");
 
-        for (server, reason, is_contacted) in [
-            (format!("listen 80; {grpc}"), "leads to a gRPC server", false),
-            (redirected, "leads to a gRPC server", false),
-            (
-                "listen 80; location / { proxy_pass http://127.0.0.1:9000; }".to_owned(),
-                "has failed at a backend",
-                true,
-            ),
+        let pass = "proxy_pass http://127.0.0.1:9000;";
+        let upgrade = "proxy_set_header Upgrade $http_upgrade;";
+
+        for (server, is_contacted) in [
+            (format!("listen 80; {grpc}"), false),
+            (redirected, false),
+            (format!("listen 80; location / {{ {pass} {upgrade} }}"), false),
+            (format!("listen 80; location / {{ {pass} }}"), true),
         ] {
             node.start_nginx(&format!("server {{ {server} }}"));
             let (output, file) = node.init(LAN);
-            node.assert_has(&output, &[reason, "uncomment the probe"]);
+            node.assert_has(&output, &["tests the VIP but no backend"]);
             assert_eq!(connections.load(Ordering::SeqCst) > 0, is_contacted, "{server}");
 
-            let config = vipward_config::parse(&file, "vipward.toml").unwrap();
-            assert!(config.groups[0].probe.is_none() && !file.contains("comparative"), "{file}");
-            let enabled =
-                vipward_config::parse(&file.replace("# probe.", "probe."), "vipward.toml").unwrap();
-            assert!(enabled.groups[0].probe.is_some(), "{file}");
+            // The probe that was written reaches no backend either.
+            let before = connections.load(Ordering::SeqCst);
+            node.assert_has(&node.check(&file).stdout, &["probe of group web: passes"]);
+            assert_eq!(connections.load(Ordering::SeqCst), before, "{file}");
         }
     });
 }

@@ -138,8 +138,8 @@ class BackendSite:
 
     write: Callable[[Container, list[str]], None]
     is_served: Callable[[str], bool]
-    # Whether a GET may count as a failure of the backend, so that `init` must not enable the probe.
-    fails_probe: bool = True
+    # Whether the backends answer a GET nevertheless.
+    answers_get: bool = False
 
 
 def write_nginx_grpc(machine: Container, servers: list[str]) -> None:
@@ -163,8 +163,8 @@ def write_haproxy_websockets(machine: Container, servers: list[str]) -> None:
 
 
 BACKEND_SITES = {
-    "nginx+grpc": BackendSite(write_nginx_grpc, completes_call),
-    "haproxy+grpc": BackendSite(write_haproxy_grpc, completes_call, fails_probe=False),
+    "nginx+grpc": BackendSite(write_nginx_grpc, completes_call, answers_get=True),
+    "haproxy+grpc": BackendSite(write_haproxy_grpc, completes_call, answers_get=True),
     "nginx+websockets": BackendSite(write_nginx_websockets, opens_websocket),
     "haproxy+websockets": BackendSite(write_haproxy_websockets, opens_websocket),
 }

@@ -70,7 +70,7 @@ pub struct StatusDocument {
     /// Where `vipward.toml` does not fit this node's load balancer or network, such as a port that is not
     /// bridged. Also responses and certificates that pass, but suggest a problem.
     pub site_warnings: Vec<String>,
-    /// The pools, ports and server names that `site.ignore` excludes from the comparison.
+    /// The entries of `site.ignore`: the pools, ports and server names that are excluded from the comparison.
     #[serde(default)]
     pub ignored_facts: Vec<String>,
     /// The state of LVS in this node's kernel.

@@ -67,6 +67,7 @@ fn status() -> Status {
             probe: None,
             is_master_weakened: false,
             preemption: None,
+            supply: vipward_core::SupplyView::default(),
             bridge: vipward_core::BridgeView::default(),
             arbiter: None,
             addresses: vec![AddressStatus {

@@ -252,7 +252,7 @@ impl Default for RawLimits {
 /// `[[checks]]`
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct RawCheck {
+pub(crate) struct RawCheck {
     /// The check name.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     pub name: Option<String>,

@@ -9,7 +9,7 @@ use super::super::shell;
 use super::super::typed::{Check, CheckKind};
 use super::unique;
 
-const DEFAULT_TIMEOUT: HumanDuration = HumanDuration::from_millis(500);
+pub(crate) const DEFAULT_CHECK_TIMEOUT: HumanDuration = HumanDuration::from_millis(500);
 
 /// Returns the checks that could be read completely.
 pub(super) fn checks(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Vec<Check> {
@@ -228,9 +228,9 @@ pub(super) fn is_interface(path: &str, name: &str, diagnostics: &mut Diagnostics
 
 fn timeout(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> HumanDuration {
     let Interval::Fixed(interval) = raw.interval else {
-        return raw.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        return raw.timeout.unwrap_or(DEFAULT_CHECK_TIMEOUT);
     };
-    let Some(timeout) = raw.timeout else { return DEFAULT_TIMEOUT.min(interval) };
+    let Some(timeout) = raw.timeout else { return DEFAULT_CHECK_TIMEOUT.min(interval) };
     if timeout > interval {
         diagnostics.error(
             &format!("{path}.timeout"),

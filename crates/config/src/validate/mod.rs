@@ -18,6 +18,7 @@ mod reserved;
 mod site;
 mod webhooks;
 
+pub(crate) use checks::DEFAULT_CHECK_TIMEOUT;
 use std::time::Duration;
 
 use std::fmt::Display;

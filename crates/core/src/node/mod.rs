@@ -18,6 +18,7 @@ mod reference;
 mod repair;
 mod snapshot;
 mod standing;
+mod supply;
 mod tasks;
 mod text;
 mod verdict;
@@ -287,6 +288,7 @@ impl Node {
                 self.on_maintenance(now, (node, on), ReplyTarget::Operator(id), out);
             }
             Input::Reload(config) => self.on_reload(now, config, out),
+            Input::Checks(checks) => self.on_checks(now, checks),
             Input::OwnInterface(id) => self.shared.own_interface = Some(id),
             Input::ShutsDown => self.shared.shuts_down = true,
             Input::NextContents(contents) => self.shared.next_contents = Some(contents),

@@ -48,7 +48,7 @@ impl Node {
             has_worse_certificate: shared
                 .other_balancers()
                 .any(|peer| shared.certificate_worse_on(shared.config.me, peer).is_some()),
-            groups: self.groups.iter().map(|group| group_status(group, shared, now)).collect(),
+            groups: self.groups.iter().map(|group| group_status(self, group, now)).collect(),
             peers: shared
                 .config
                 .peers()
@@ -153,7 +153,8 @@ fn advises_on_drift(verdict: &Verdict, node: NodeId) -> bool {
             && matches!(verdict.finding, Finding::AtRisk { risk: Risk::NoStandby, .. })
 }
 
-fn group_status(group: &Group, shared: &Shared, now: Timestamp) -> GroupStatus {
+fn group_status(node: &Node, group: &Group, now: Timestamp) -> GroupStatus {
+    let shared = &node.shared;
     let lease_left = group.lease_left(shared, now);
     let me = shared.config.me;
     let config = shared.config.group(group.id);
@@ -192,6 +193,7 @@ fn group_status(group: &Group, shared: &Shared, now: Timestamp) -> GroupStatus {
             .current_master(shared, now)
             .is_some_and(|master| shared.is_weakened(group.id, master)),
         preemption: preemption(group, shared, now),
+        supply: node.supply_view(group, now),
     }
 }
 

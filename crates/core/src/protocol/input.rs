@@ -11,7 +11,7 @@ use crate::protocol::assignment::Assignment;
 use crate::protocol::certificate::Handshakes;
 use crate::protocol::command::Switchover;
 use crate::protocol::comparison::RunOutcome;
-use crate::protocol::config::Config;
+use crate::protocol::config::{CheckConfig, Config};
 use crate::protocol::discovered_inputs::DiscoveredInputs;
 use crate::protocol::drill::DrillCommand;
 use crate::protocol::facts::{Fact, FactPlan};
@@ -332,6 +332,8 @@ pub enum Input {
     /// The configuration was reloaded. The caller has already rejected changes that a reload cannot make
     /// ([`crate::reload_refusals`]).
     Reload(Arc<Config>),
+    /// The checks that the daemon supplies have changed. This is the new list of all checks.
+    Checks(Vec<CheckConfig>),
     /// The machine is shutting down, so stopping the daemon causes a switchover regardless of [`crate::OnStop`].
     ShutsDown,
     /// Precedes `Stop` if `vipward.toml` has an edit that was not reloaded: the [contents](ConfigScan::contents) that

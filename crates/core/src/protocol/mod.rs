@@ -25,6 +25,7 @@ pub(crate) mod reference;
 pub(crate) mod remedy;
 pub(crate) mod response;
 pub(crate) mod status;
+pub(crate) mod supply;
 pub(crate) mod timing;
 pub(crate) mod types;
 pub(crate) mod verdict;

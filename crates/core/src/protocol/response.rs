@@ -14,7 +14,8 @@ pub struct AcceptedStatus {
 
 impl AcceptedStatus {
     /// Whether the status is 2xx or 3xx.
-    pub(crate) fn is_success(self) -> bool {
+    #[must_use]
+    pub fn is_success(self) -> bool {
         (200..400).contains(&self.code)
     }
 

@@ -16,6 +16,7 @@ use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Presence;
 use crate::protocol::reference::Reference;
 use crate::protocol::response::ProbeReport;
+use crate::protocol::supply::SupplyView;
 use crate::protocol::timing::Timing;
 use crate::protocol::types::{
     AddressId, BootId, Cause, CheckId, Digest, GroupId, Holder, NodeId, Priority, Standing, Term,
@@ -159,6 +160,8 @@ pub struct GroupStatus {
     pub is_master_weakened: bool,
     /// Which nodes would preempt the master; `None` without `preempt`.
     pub preemption: Option<Preemption>,
+    /// The state that determines which GET the daemon supplies.
+    pub supply: SupplyView,
 }
 
 /// The prospect of preemption in a group with `preempt`.

@@ -6,8 +6,10 @@
 
 mod judge;
 mod observation;
+mod supply;
 #[cfg(test)]
 mod tests;
 
 pub use judge::{Doubt, Failure, Judgement, Purpose, judge};
 pub use observation::{ListenerFacts, Observation, Reply};
+pub use supply::{Candidate, SupplyStep, TrialResult, next_supply_step};

@@ -76,6 +76,10 @@ impl SiteCheck {
                 () = pacing.next(running.len()) => running.push_back(run()),
                 Ok(()) = run_now.changed(), if running.is_empty() => pacing.hurry(),
                 Some((began, (outcome, result))) = running.next() => {
+                    let has_succeeded = matches!(outcome, RunOutcome::Accepted(status) if status.is_success());
+                    if !has_succeeded && reporter.reasons.is_outdated(&reporter.check).await {
+                        continue;
+                    }
                     reporter.reasons.set_certificate(reporter.id, self.observer.certificate());
                     reporter.describe_run(began, &result, None).await?;
 

@@ -344,7 +344,7 @@ async fn repeat(
         let exited = grace.is_some() && exit::is_exit(&verdict);
         gone = exited || gone && !passed;
         // Other results of extra runs must not speed up `rise` or `fall`.
-        if !scheduled && !exited {
+        if !scheduled && !exited || !passed && reasons.is_outdated(&check).await {
             continue;
         }
 

@@ -5,6 +5,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use vipward_config::Check;
 use vipward_core::{CheckEffect, CheckId, Pace, Timestamp};
 use vipward_discovery::{Balancer, Protocol};
 use vipward_manifest::{Load, Locator};
@@ -12,6 +15,7 @@ use vipward_sys::http::CertificateValidity;
 use vipward_sys::redaction::Redacted;
 
 use super::{CheckError, HandshakeTurns, Rediscovery};
+use crate::site::OBSERVATION_TIMEOUT;
 
 /// Reasons are truncated to this length, because they may quote errors from other programs.
 const MAX_REASON_CHARS: usize = 500;
@@ -24,6 +28,8 @@ pub struct FailureReasons {
     certificates: Arc<Mutex<BTreeMap<u8, CertificateValidity>>>,
     runs: Arc<Mutex<BTreeMap<u8, LastRun>>>,
     balancer: Arc<Mutex<Option<Description>>>,
+    /// The load balancer's start or reload from which the supplied checks were derived.
+    supplied_for: Arc<Mutex<Option<Load>>>,
     rediscovery: Rediscovery,
     turns: Arc<HandshakeTurns>,
     /// The core's rate for requests to the site.
@@ -210,6 +216,21 @@ impl FailureReasons {
             balancer.keep_limits_of(&earlier.balancer);
         }
         *description = Some(Description { balancer: Arc::new(balancer), load });
+    }
+
+    /// Records the load from which the running supplied checks were derived.
+    pub fn set_supplied_for(&self, load: Option<Load>) {
+        *lock(&self.supplied_for) = load;
+    }
+
+    /// Whether `check` was supplied for a configuration that the load balancer has since replaced. Its failure is then no
+    /// evidence, because the listener or the site may have been retired.
+    pub(super) async fn is_outdated(&self, check: &Check) -> bool {
+        let Some(load) = lock(&self.supplied_for).filter(|_| check.is_supplied()) else {
+            return false;
+        };
+        let observation = spawn_blocking(move || load.is_superseded());
+        matches!(timeout(OBSERVATION_TIMEOUT, observation).await, Ok(Ok(true)))
     }
 
     /// How to find the load balancer, if it is in a container.

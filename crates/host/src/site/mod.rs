@@ -8,4 +8,4 @@ mod request;
 pub use listener::Description;
 pub(crate) use listener::OBSERVATION_TIMEOUT;
 pub use observer::{Observer, Report};
-pub use request::{RequestError, Response, is_local_error, send};
+pub use request::{RequestError, Response, is_local_error, root_request, send};

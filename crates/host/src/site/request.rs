@@ -1,18 +1,41 @@
 //! One request, and the translation of its result for the judge.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use rustix::io::Errno;
 use tokio::time::timeout;
 use vipward_core::site::Reply;
+use vipward_discovery::Listener;
 use vipward_sys::clock;
-use vipward_sys::http::{Answer, HttpClient, HttpError};
+use vipward_sys::http::{
+    Answer, HttpClient, HttpError, HttpOptions, HttpTarget, ProxyProtocol, Trust,
+};
 use vipward_sys::netlink::is_errno;
 
 /// This host is out of descriptors, memory or ports.
 const LOCAL_ERRORS: [Errno; 6] =
     [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::ADDRNOTAVAIL, Errno::AGAIN];
+
+/// A request for `/` of the server name `host` on `listener`, which fails only with a server error. The certificate
+/// survey judges the certificate.
+#[must_use]
+pub fn root_request(
+    listener: &Listener,
+    address: SocketAddr,
+    host: Option<&str>,
+) -> Option<HttpTarget> {
+    let options = HttpOptions {
+        host: host.map(str::parse).transpose().ok()?,
+        trust: Trust::Any,
+        proxy_protocol: listener.frontend.proxy_protocol.then_some(ProxyProtocol::V1),
+        status: (200..500).collect(),
+        ..HttpOptions::default()
+    };
+    let scheme = if listener.frontend.tls { "https" } else { "http" };
+    Some(format!("{scheme}://{address}/").parse::<HttpTarget>().ok()?.with_options(options))
+}
 
 /// Why a request has not received the expected response.
 #[derive(Debug, thiserror::Error)]

@@ -302,19 +302,27 @@ fn the_suggested_bucket_has_a_random_suffix() {
 }
 
 #[test]
-fn a_scripted_call_enables_no_feature_but_recommends_them() {
+fn a_scripted_call_enables_the_bridge_and_recommends_an_untested_probe() {
     let line = format!("{NODES} --witness 10.0.3.10 --vip secondary-ip=10.0.1.50");
-    let declined = answered(
-        NODES,
-        &HostFacts::default(),
-        &["10.0.3.10", "secondary-ip=10.0.1.50", "nginx", "", "no", "N", ""],
-    );
-    assert_eq!(answered(&line, &HostFacts::default(), &[]), declined);
+    let scripted = answered(&line, &HostFacts::default(), &[]);
+    assert!(scripted.contains("seamless = true") && !scripted.contains("probe"), "{scripted}");
+    assert!(next_steps::recommendation(&planned(&line)).unwrap().contains("--probe"));
+
+    for option in ["--probe", "--no-probe"] {
+        assert_eq!(next_steps::recommendation(&planned(&format!("{line} {option}"))), None);
+    }
+}
+
+#[test]
+fn the_opposite_options_equal_the_negative_answers() {
+    let answers = ["10.0.3.10", "secondary-ip=10.0.1.50", "nginx", "", "no", "N", ""];
+    let declined = answered(NODES, &HostFacts::default(), &answers);
     assert!(!declined.contains("seamless") && !declined.contains("probe"), "{declined}");
 
-    let advice = next_steps::recommendations(&planned(&line)).unwrap();
-    assert!(advice.contains("--seamless") && advice.contains("--probe"), "{advice}");
-    assert_eq!(next_steps::recommendations(&planned(&format!("{line} --seamless --probe"))), None);
+    let line = format!(
+        "{NODES} --witness 10.0.3.10 --vip secondary-ip=10.0.1.50 --no-seamless --no-probe"
+    );
+    assert_eq!(answered(&line, &HostFacts::default(), &[]), declined);
 }
 
 #[test]

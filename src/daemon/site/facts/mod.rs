@@ -39,9 +39,10 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(8);
 const CONFIRMATION_PERIOD: Duration = Duration::from_secs(7);
 const CONFIRMATION_HEARTBEATS: u32 = 3;
 
-/// Lets `vipward wait` request new results.
+/// Lets `vipward wait` request new results, and publishes the description from which the facts are derived.
 #[derive(Default)]
 pub(crate) struct FactProgress {
+    pub(super) loaded: watch::Sender<Option<Loaded>>,
     /// The time of the latest request.
     requested: watch::Sender<Timestamp>,
     summary: watch::Sender<Summary>,
@@ -93,9 +94,9 @@ impl FactProgress {
 
 /// The load balancer as it was described after its last reload. Later edits of its files are not in effect.
 #[derive(Clone)]
-struct Loaded {
-    balancer: Arc<Balancer>,
-    load: Option<Load>,
+pub(super) struct Loaded {
+    pub(super) balancer: Arc<Balancer>,
+    pub(super) load: Option<Load>,
     /// Whether no file had changed between the reload and the description.
     is_faithful: bool,
 }
@@ -181,6 +182,7 @@ impl FactWatch {
         let had_faithful_plan = self.loaded.as_ref().is_some_and(|loaded| loaded.is_faithful);
         if has_reloaded {
             self.loaded = self.describe(load).await;
+            self.handler.facts.loaded.send_replace(self.loaded.clone());
         }
 
         let Some(Loaded { balancer, is_faithful, .. }) = self.loaded.clone() else { return };

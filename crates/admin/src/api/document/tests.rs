@@ -63,6 +63,7 @@ pub(in crate::api) fn status() -> Status {
             probe: None,
             is_master_weakened: false,
             preemption: None,
+            supply: vipward_core::SupplyView::default(),
             bridge: vipward_core::BridgeView::default(),
             arbiter: Some(ArbiterStatus {
                 vote: Some(ArbiterVote::Held { node: "lb-b".into(), boot: BootId(9) }),

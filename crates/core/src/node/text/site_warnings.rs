@@ -7,6 +7,7 @@ use super::drift::input_list;
 use crate::election::group::Group;
 use crate::node::Node;
 use crate::protocol::response::AcceptedStatus;
+use crate::protocol::supply::SUPPLIED_PREFIX;
 use crate::protocol::types::NodeId;
 
 const MAX_NAMED_CERTIFICATES: usize = 3;
@@ -65,7 +66,9 @@ impl Node {
         let mut requests = BTreeMap::<String, Responses>::new();
 
         for node in group.standbys(shared, None) {
+            // The operator has not chosen a supplied request, and has no URL to correct.
             let checks = group.comparison_of(shared, node).checks.into_iter();
+            let checks = checks.filter(|check| !check.name.starts_with(SUPPLIED_PREFIX));
             for (name, status) in checks.filter_map(|check| Some((check.name, check.status?))) {
                 requests.entry(format!("check {name}")).or_default().push((node, status));
             }
