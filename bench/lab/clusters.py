@@ -1,4 +1,4 @@
-"""The clusters that the benchmarks measure, with the failover settings that `vipward init --seamless` writes."""
+"""The clusters that the benchmarks measure, with the failover settings that `vipward init` writes."""
 
 from pathlib import Path
 
@@ -8,7 +8,7 @@ from world import OWN_SECONDARY, PUBLIC
 
 VIPS = {"Elastic IP": PUBLIC[0], "Secondary IP": "10.0.1.50"}
 PRIORITIES = ({"lb-a": 200, "lb-b": 190}, {"lb-a": 190, "lb-b": 200})
-# The request of the comparative check that `init --probe` writes, and of keepalived's weighted check.
+# The request of the comparative check that `init` writes, and of keepalived's weighted check.
 SITE_URL, SITE_TIMEOUT_SECONDS = "http://127.0.0.1:80/", 1
 HEARTBEAT_MS: int = CLOUD_DEFAULTS["heartbeat_ms"]
 
@@ -27,17 +27,18 @@ def active_active(seamless: bool) -> tuple[Group, ...]:
     )
 
 
-def vipward_settings(groups: tuple[Group, ...], *, checks_site: bool = False) -> Settings:
+def vipward_settings(groups: tuple[Group, ...], *, checks_site: bool = False, balancer: str = "nginx") -> Settings:
     seamless = groups[0].keys["seamless"]
     request = {"url": "http://127.0.0.1:80/", "headers": {"Content-Length": "vipward-check"}, "status": [400]}
     checks = [
-        {"name": "nginx-port", "http": request, "fatal": True},
-        {"name": "nginx-process", "process": "nginx", "grace": "auto" if seamless else "500ms", "fatal": True},
+        {"name": f"{balancer}-port", "http": request, "fatal": True},
+        {"name": f"{balancer}-process", "process": balancer, "grace": "auto" if seamless else "500ms", "fatal": True},
     ]
-    if seamless:
+    if seamless and balancer == "nginx":
         checks.append({"name": "nginx-queue", "accept_queue": [80, 443], "fatal": True})
     if checks_site:
-        checks.append({"name": "site", "http": SITE_URL, "timeout": f"{SITE_TIMEOUT_SECONDS}s", "comparative": True})
+        timing = {"interval": "auto", "timeout": f"{SITE_TIMEOUT_SECONDS}s"}
+        checks.append({"name": "site", "http": SITE_URL, **timing, "comparative": True})
 
     # `Settings.consistency` would also start the lab's own file monitor, which only the history checker needs.
     files = ["/etc/nginx/nginx.conf", "/etc/nginx/conf.d/*"]
@@ -46,9 +47,9 @@ def vipward_settings(groups: tuple[Group, ...], *, checks_site: bool = False) ->
 
 
 def probed_settings() -> Settings:
-    """The settings that `vipward init --seamless --probe` writes."""
+    """The settings that `vipward init` writes."""
     (group,) = active_standby(seamless=True)
-    group.keys["probe"] = {"http": f"http://{PUBLIC[0]}/"}
+    group.keys["probe"] = {"http": f"http://{PUBLIC[0]}/", "interval": "auto"}
     return vipward_settings((group,), checks_site=True)
 
 

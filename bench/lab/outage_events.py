@@ -51,6 +51,7 @@ EVENTS = {
     "backend-api": f"Only the master loses its backend; API down for {API_OUTAGE_SECONDS} s",
     "backend-reload": "Only the master loses its backend; both nodes have just reloaded",
     "backend-drop": "Only the master's packets to the backend are dropped",
+    "backend-haproxy": "Only the master loses its backend; HAProxy",
     "shared-backend": f"The nodes' only backend fails {SHARED_OUTAGES} times",
 }
 SLOW_CLOUD_EVENTS = ("exit", "planned")
@@ -81,6 +82,10 @@ class Series:
     def has_backend(self) -> bool:
         return "backend" in self.event
 
+    @property
+    def balancer(self) -> str:
+        return "haproxy" if self.event == "backend-haproxy" else "nginx"
+
     def runs(self, requested: int) -> int:
         """One run of the shared backend's event contains all its repetitions."""
         return 1 if self.event == "shared-backend" else requested
@@ -94,7 +99,7 @@ class Series:
     def settings(self) -> Settings:
         groups = (clusters.active_active if self.event == "zone" else clusters.active_standby)(self.seamless)
         if self.daemon == "vipward":
-            settings = clusters.vipward_settings(groups, checks_site=self.has_backend)
+            settings = clusters.vipward_settings(groups, checks_site=self.has_backend, balancer=self.balancer)
         else:
             settings = Settings(groups=groups)
         return replace(settings, client_ms=PROXIED_CLIENT_MS) if self.has_backend else settings
@@ -108,7 +113,7 @@ def series_of(event: str, cloud: str) -> list[Series]:
 
 def measure(series: Series, lab: Lab, profile: Profile | None, rest: float) -> Figures:
     """The event happens `rest` seconds after the start."""
-    with proxied_site.backend(lab) if series.has_backend else contextlib.nullcontext():
+    with proxied_site.backend(lab, series.balancer) if series.has_backend else contextlib.nullcontext():
         return measure_event(series, lab, profile, rest)
 
 
@@ -174,7 +179,7 @@ def inject(series: Series, lab: Lab, master: Host) -> None:
             master.die()
         case "hang" | "hang-api":
             master.nginx.send(signal.SIGSTOP)
-        case "backend" | "backend-api":
+        case "backend" | "backend-api" | "backend-haproxy":
             proxied_site.refuse(lab, master)
         case "backend-reload":
             proxied_site.deploy_change(lab)

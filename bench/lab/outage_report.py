@@ -10,9 +10,9 @@ from outage_events import BOTH_VIPS, EVENTS, WORKER_HANG_SECONDS, Figures, Serie
 
 # The targets apply to the medians of vipward with `seamless`.
 MAX_OUTAGE_MS = {"restart": 50, "exit": 50, "crash": 50, "api": 50, "hang": 300, "hang-api": 300, "zone": 600}
-MAX_OUTAGE_MS |= {"backend": 6000, "backend-api": 6000, "backend-reload": 6000, "backend-drop": 15000}
-MAX_KEEP_ALIVE_MS = 25000
 MIN_RATIO = {"exit": 50, "crash": 50, "hang": 15}
+MIN_RATIO |= {event: 2 for event in EVENTS if event.startswith("backend")}
+MIN_KEEP_ALIVE_RATIO = 2
 MAX_FAILED_PERCENT = 0.5
 # On the slow cloud, the targets apply to every run.
 MAX_SLOW_CLOUD_OUTAGE_MS = SLOW.traffic_gap * 1000 + 100
@@ -73,23 +73,23 @@ class Comparison:
 
     def misses(self) -> Iterator[str]:
         ours, event = self.ours, self.ours.series.event
-        outage = max(ours.values("outage_ms")) if ours.series.has_backend else ours.median()
-        if event in MAX_OUTAGE_MS and outage > MAX_OUTAGE_MS[event]:
+        if event in MAX_OUTAGE_MS and ours.median() > MAX_OUTAGE_MS[event]:
             yield f"the outage exceeds {MAX_OUTAGE_MS[event]} ms"
         if event in MIN_RATIO and self.ratio < MIN_RATIO[event]:
             yield f"the outage is not {MIN_RATIO[event]} times shorter than keepalived's"
         if event == "silence" and ours.series.interval_ms == self.theirs.series.interval_ms and self.lead_ms < 0:
             yield "vipward is slower than keepalived"
 
-        if event in MAX_OUTAGE_MS and event != "zone" and ours.median("refused") > 0:
+        if event in MAX_OUTAGE_MS | MIN_RATIO and event != "zone" and ours.median("refused") > 0:
             yield "connections were refused"
         if event == "zone" and any(ours.values("unanswered")):
             yield "requests failed"
         if any(ours.values("broken")):
             yield "long connections broke"
 
-        if ours.values("keep_alive_ms") and ours.median("keep_alive_ms") > MAX_KEEP_ALIVE_MS:
-            yield f"the outage of keep-alive clients exceeds {MAX_KEEP_ALIVE_MS} ms"
+        key = "keep_alive_ms"
+        if ours.values(key) and ours.median(key) * MIN_KEEP_ALIVE_RATIO > self.theirs.median(key):
+            yield f"the outage of keep-alive clients is not {MIN_KEEP_ALIVE_RATIO} times shorter than keepalived's"
         if any(ours.values("moves")):
             yield "the VIP moved"
 

@@ -8,12 +8,25 @@ from typing import Any
 
 from clusters import VIPS
 from helper import Helper
-from host import Host
+from host import Host, Service
 from lab import Lab  # type: ignore[attr-defined]
 from topology import link_address
 from waiting import wait_until
 
 ADDRESS, PORT = link_address("witness", 0), 8080
+# Debian's timeouts, and the server checks that the manual recommends.
+HAPROXY = f"""defaults
+    mode http
+    timeout connect 5s
+    timeout client 50s
+    timeout server 50s
+frontend web
+    bind :80
+    monitor-uri /healthz
+    default_backend application
+backend application
+    server application {ADDRESS}:{PORT} check
+"""
 
 
 @contextlib.contextmanager
@@ -26,15 +39,25 @@ def running(lab: Lab, namespace: str, name: str, *arguments: str) -> Iterator[He
 
 
 @contextlib.contextmanager
-def backend(lab: Lab) -> Iterator[None]:
+def backend(lab: Lab, balancer: str) -> Iterator[None]:
     """Must precede the start of nginx, which then never closes a keep-alive connection itself."""
     for host in lab.balancers:
         host.files.edit(f'return 200 "{host.name}\\n";', f"proxy_pass http://{ADDRESS}:{PORT};")
         host.files.edit("keepalive_timeout 60s;", "keepalive_timeout 60s; keepalive_requests 1000000;")
+        if balancer == "haproxy":
+            use_haproxy(host)
 
     with running(lab, "witness", "backend") as helper:
         helper.ask("listen", address=ADDRESS, port=PORT)
         yield
+
+
+def use_haproxy(host: Host) -> None:
+    """HAProxy takes nginx's place and directory. The lab detects the start from that line in the log."""
+    host.files.write("conf.d/haproxy.cfg", HAPROXY)
+    command = "haproxy -W -f /etc/nginx/conf.d/haproxy.cfg -p /etc/nginx/run/nginx.pid"
+    script = f"echo start worker processes >>/etc/nginx/run/nginx.log; exec {command}"
+    host.nginx = Service(host, "haproxy", ["sh", "-c", script])
 
 
 def deploy_change(lab: Lab) -> None:

@@ -228,6 +228,11 @@ pub(super) enum Command {
         #[command(flatten)]
         daemon: OperatorArgs,
     },
+    /// Lend this node the new connections to port 80, so that certbot can run here.
+    ///
+    /// The diversion applies to every `seamless` group, and lasts ten minutes at most. The command returns once it is in
+    /// effect, and waits while a different node has it. Nested calls on one node share it.
+    Divert(super::divert::DivertArgs),
     /// Drain or undrain a real server of `[[lvs.services]]` on all directors.
     ///
     /// A drained server keeps its connections and gets no new ones. With `persistence`, draining requires the sysctl

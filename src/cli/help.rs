@@ -9,7 +9,17 @@ use super::{Cli, wrap};
 const TASKS: [(&str, &[&str]); 5] = [
     (
         "Daily operations",
-        &["status", "explain", "events", "switchover", "maintenance", "reload", "wait", "lvs"],
+        &[
+            "status",
+            "explain",
+            "events",
+            "switchover",
+            "maintenance",
+            "reload",
+            "wait",
+            "divert",
+            "lvs",
+        ],
     ),
     ("Recovery", &["diff", "sync", "admit", "bootstrap"]),
     ("Testing and tuning", &["check", "drill", "test-webhook", "tune", "signals"]),
@@ -30,6 +40,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Return a different node to service", "maintenance off --node lb-b"),
     ("Show what an edit would change", "reload --dry-run"),
     ("After a restart, wait until the next node can follow", "wait --timeout 2m"),
+    ("Obtain a certificate on this node", "divert -- certbot --nginx -d shop.example.com"),
     ("Stop sending new connections to a real server", "lvs drain 10.0.2.11:80"),
     ("Show why a node is quarantined", "diff --node lb-b"),
     ("Repair this node after it has missed a rollout", "sync"),
@@ -42,7 +53,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "Create a cluster on EC2",
         "init --nodes 10.0.1.10,10.0.1.11 --witness 10.0.1.12 --vip secondary-ip=10.0.1.50 --region eu-west-1 \
-         --seamless --probe --start",
+         --start",
     ),
     ("Join each other node", "init --join --start"),
     ("Convert a keepalived configuration", "import /etc/keepalived/keepalived.conf"),

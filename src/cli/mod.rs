@@ -4,6 +4,7 @@ mod arguments;
 mod check;
 mod cleanup;
 mod diff;
+mod divert;
 mod drill;
 mod events;
 mod explain;
@@ -194,6 +195,10 @@ pub fn main() -> ExitCode {
             let (node, on) = (node.name(), state == OnOff::On);
             send_command(&daemon, OperatorCommand::Maintenance(MaintenanceCommand { node, on }))
         }
+        Command::Divert(args) => match block_on(divert::divert(&args)).and_then(|result| result) {
+            Ok(code) => return code,
+            Err(error) => exit_from_success(Err(error)),
+        },
         Command::Lvs { action: LvsAction::Undrain, force: true, daemon, .. } => {
             print::failure(daemon.json, "--force applies only to `lvs drain`", Exit::Usage)
         }

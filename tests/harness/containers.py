@@ -23,7 +23,7 @@ INSTALLED = "systemd,systemd-sysv,dbus,python3,iproute2,procps,ca-certificates"
 CACHED = {
     DEBIAN_12: "nginx-light haproxy logrotate rpm sudo nftables netbase ethtool ipvsadm kmod ufw firewalld git acl"
     " needrestart certbot pebble podman runc netavark iptables libnginx-mod-stream python3-grpcio"
-    " mariadb-server",
+    " mariadb-server python3-certbot-nginx",
     DEBIAN_13: "nginx-light nftables netbase ethtool ipvsadm kmod",
 }
 ENVIRONMENT = {

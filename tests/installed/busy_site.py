@@ -100,7 +100,7 @@ def slow_page(site: Site) -> None:
 
 
 def lost_backends(site: Site) -> None:
-    """Only the master fails. Its HTTP clients must leave, including WebSockets, but its database sessions must stay."""
+    """Only the master fails. Its keep-alive clients must leave, but the sessions of other backends must stay."""
     ports = ", ".join(map(str, busy.APPLICATION_PORTS))
     rule = f'iifname "{site.cloud.owner(site.vip)}" tcp dport {{ {ports} }} reject with tcp reset'
     limit = EVICTION_SECONDS + (SERVER_CHECK_SECONDS if site.balancer == "haproxy" else 0)
@@ -113,7 +113,6 @@ def lost_backends(site: Site) -> None:
         time.sleep(3)
 
     require(visits and all(visit.is_served for visit in visits), "keep-alive clients still get errors")
-    site.sessions = [session for session in site.sessions if session.port == busy.DATABASE_PORT]
 
 
 # Each event gets a new cluster, because a check moves a group only once an hour.

@@ -26,12 +26,16 @@ CLUSTERS_AT_ONCE = 3
 class CloudSite(InstalledCluster[Machine]):
     """One VIP has a witness, and two have an arbiter."""
 
-    def __init__(self, balancer: str, vips: list[str], layer: Path) -> None:
+    def __init__(self, balancer: str, vips: list[str], layer: Path, outsiders: dict[str, str] | None = None) -> None:
+        """`outsiders` has the names and addresses of further machines, which run no vipward."""
         build_router()
         names = list(ADDRESSES) if len(vips) == 1 else BALANCERS
-        machines = [
-            Machine(Path("/run/machines"), name, ADDRESSES[name], image.stack(layer), in_vpc=True) for name in names
-        ]
+
+        def create(name: str, address: str) -> Machine:
+            return Machine(Path("/run/machines"), name, address, image.stack(layer), in_vpc=True)
+
+        machines = [create(name, ADDRESSES[name]) for name in names]
+        self.outsiders = {name: create(name, address) for name, address in (outsiders or {}).items()}
         super().__init__(machines, ADDRESSES, balancer)
 
         self.vips, self.vip, self.cloud = vips, vips[0], Cloud(machines, vips, seed=0)
@@ -49,11 +53,12 @@ class CloudSite(InstalledCluster[Machine]):
                 raise
 
     def boot(self, install_site: Callable[[Machine], None]) -> None:
-        for name, machine in self.machines.items():
+        machines = self.machines | self.outsiders
+        for name, machine in machines.items():
             if name in BALANCERS:
                 install_site(machine)
             machine.power_on()
-        for machine in self.machines.values():
+        for machine in machines.values():
             machine.wait_booted()
 
     def initialize(self, *further_options: str) -> Configuration:

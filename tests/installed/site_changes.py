@@ -12,6 +12,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from cloud_site import ADDRESSES, run_cases  # noqa: E402
 from harness.catalogue import backend, busy, sensitive  # noqa: E402
+from harness.catalogue.sites import CERTIFICATE, PRIVATE_KEY, SERVER_NAME  # noqa: E402
 from harness.network import nft  # noqa: E402
 from harness.site import ROUTER, Machine  # noqa: E402
 from harness.waiting import require, wait  # noqa: E402
@@ -119,6 +120,51 @@ def changing_name(site: Site) -> None:
     harmless(write, change_address)(site)
 
 
+def behind_cdn(site: Site) -> None:
+    """A client without the CDN's header is redirected forever."""
+    tls = f"listen 443 ssl; ssl_certificate {CERTIFICATE}; ssl_certificate_key {PRIVATE_KEY};"
+    redirect = "if ($http_x_forwarded_proto != https) { return 301 https://$host$request_uri; }"
+    deploy_slowly(site, nginx([backend.ADDRESS], [*SITE, tls, redirect]))
+
+
+def closed_port(site: Site) -> None:
+    """Only a peer can notice a firewall."""
+    start(site, nginx([backend.ADDRESS], [*SITE, "listen 81;"]))
+    standby = site.balancers[0]
+
+    nft(f'table ip fault {{ chain forward {{ type filter hook forward priority 0; oifname "{standby.name}" tcp dport 81 drop; }}; }}')
+    output = standby.shell("vipward wait --timeout 15s", succeeds=False)
+    require("port 81" in output, f"`wait` names no port: {output}")
+
+    nginx([backend.ADDRESS])(standby)
+    output = standby.shell("systemctl reload nginx; vipward wait --timeout 30s")
+    require("no longer serves the port 81" in output, f"`wait` does not mention the removed port: {output}")
+
+
+def private_authority(site: Site) -> None:
+    """No node trusts the CA at first. The administrator then adds it to the trust stores, the standby first."""
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90"
+    issue = f"""cd /etc/ssl; {request} -subj /CN=Company -keyout company.key -out company.crt
+        {request} -CA company.crt -CAkey company.key -subj /CN={SERVER_NAME} -addext subjectAltName=DNS:{SERVER_NAME} \\
+            -addext basicConstraints=CA:FALSE -keyout site.key -out site.crt"""
+    site.first.chroot("sh", "-ec", issue)
+
+    def write(machine: Machine) -> None:
+        for name in ("company.crt", "site.crt", "site.key"):
+            machine.write(f"etc/ssl/{name}", site.first.read(f"etc/ssl/{name}"))
+        tls = "listen 443 ssl; ssl_certificate /etc/ssl/site.crt; ssl_certificate_key /etc/ssl/site.key;"
+        nginx([backend.ADDRESS], [*SITE, tls])(machine)
+
+    def trust(site: Site) -> None:
+        site.require_ok()
+        for machine in site.balancers:
+            machine.shell("cp /etc/ssl/company.crt /usr/local/share/ca-certificates/; update-ca-certificates")
+            machine.shell("systemctl reload nginx")
+            idle(site)
+
+    harmless(write, trust)(site)
+
+
 def database(site: Site) -> None:
     """MariaDB counts each connection without a login, and blocks a host after 100."""
     server = site.machines["witness"]
@@ -151,7 +197,7 @@ def lost_pool(site: Site) -> None:
     nft(
         f'table ip fault {{ chain input {{ type filter hook input priority 0; iifname "{master}" tcp dport {BLUE} drop; }}; }}'
     )
-    wait("the standby to take over", lambda: site.cloud.owner(VIP) not in (master, None), 40)
+    wait("the standby to take over", lambda: site.cloud.owner(VIP) not in (master, None), 60)
 
 
 CASES: dict[str, Callable[[Site], None]] = {
@@ -163,6 +209,9 @@ CASES: dict[str, Callable[[Site], None]] = {
     "pool-down-everywhere": harmless(with_api(ABSENT), idle),
     "backup-server": backup_server,
     "changing-name": changing_name,
+    "behind-cdn": harmless(nginx([backend.ADDRESS]), behind_cdn),
+    "closed-port": closed_port,
+    "private-authority": private_authority,
     "database": database,
     "lost-pool": lost_pool,
 }

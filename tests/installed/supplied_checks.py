@@ -108,6 +108,17 @@ def moved_site(site: Site) -> None:
     require(site.pages() == pages, f"somebody was paged: {site.pages()}")
 
 
+def login_on_master(site: Site) -> None:
+    """No files are compared, but a move would still undo the change."""
+    start(site, nginx([backend.ADDRESS]))
+    await_check(site, GET)
+
+    nginx([backend.ADDRESS], [*SITE, "auth_basic shop; auth_basic_user_file /etc/passwd;"])(site.master())
+    site.master().shell("systemctl reload nginx")
+    time.sleep(PAUSE_SECONDS)
+    site.require_no_move()
+
+
 def retired_first_site(site: Site) -> None:
     """A site whose backend is gone on every node is not the site's answer."""
     old = f"server {{ listen 80; server_name old.example; location / {{ proxy_pass http://{ROUTER}:1; }} }}"
@@ -150,6 +161,7 @@ CASES: dict[str, Callable[[Site], None]] = {
     "haproxy+frozen": frozen,
     "nginx+lost-backend": lost_backend,
     "nginx+moved-site": moved_site,
+    "nginx+login-on-master": login_on_master,
     "nginx+retired-first-site": retired_first_site,
     "nginx+websockets": websockets,
     "nginx+turned-off": turned_off,

@@ -190,6 +190,7 @@ readonly ci_discovery=nginx+directory
 readonly ci_busy_site=nginx+one-vip+deploy
 readonly ci_sensitive_site=haproxy+connection-limit
 readonly ci_supplied_checks=nginx+stopped
+readonly ci_diversion=refused
 readonly ci_lvs_nftables="first command serves"
 readonly ci_lvs=("director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes" "non-local address" "loop waits")
 
@@ -388,6 +389,7 @@ part_installed-short() {
     count tests/installed/busy_site.py "$ci_busy_site"
     count tests/installed/sensitive_sites.py "$ci_sensitive_site"
     count tests/installed/supplied_checks.py "$ci_supplied_checks"
+    count tests/installed/diversions.py "$ci_diversion"
 }
 
 part_chaos-seeds() { chaos --first 675340884 --count 100; }
@@ -414,6 +416,8 @@ part_installed-busy-site() {
     except "$ci_sensitive_site" -- count tests/installed/sensitive_sites.py
     count tests/installed/site_changes.py
     except "$ci_supplied_checks" -- count tests/installed/supplied_checks.py
+    except "$ci_diversion" -- count tests/installed/diversions.py
+    count tests/installed/renewals.py
 }
 
 part_installed-advice() {

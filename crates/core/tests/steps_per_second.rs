@@ -108,6 +108,7 @@ fn steps_per_second() {
                     Output::Probe { .. }
                     | Output::Prepare { .. }
                     | Output::RunChecks
+                    | Output::UpdateBridge
                     | Output::Permit { .. }
                     | Output::Compare { .. }
                     | Output::Pull { .. }

@@ -54,6 +54,10 @@ pub struct Balancer {
     pub pools: Pools,
     /// The cookies that the load balancer itself sets to keep a client on one server.
     pub persistence_cookies: BTreeSet<String>,
+    /// The hash of the parsed files' texts.
+    pub fingerprint: vipward_manifest::Hash,
+    /// Whether the configuration reads `X-Forwarded-Proto`, so that its clients probably come through a CDN.
+    pub reads_forwarded_protocol: bool,
     /// The files that the configuration consists of, or names.
     pub files: Files,
     /// What could not be determined, as printable text. Unless this is empty, the other fields may be incomplete.
@@ -114,6 +118,10 @@ impl Balancer {
             limited_backend_ports: reader.limited_backend_ports,
             pools: reader.pools,
             persistence_cookies: reader.persistence_cookies,
+            fingerprint: vipward_manifest::Hash::of_parts(
+                reader.hashes.iter().map(|hash| &hash.0[..]),
+            ),
+            reads_forwarded_protocol: reader.reads_forwarded_protocol,
             files: reader.view.translate(reader.files),
             unknown: reader.unknown,
         }

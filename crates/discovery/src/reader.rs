@@ -10,10 +10,14 @@ use std::path::{Path, PathBuf};
 use vipward_sys::file::read_regular;
 use vipward_sys::terminal::printable;
 
+use vipward_manifest::Hash;
+
 use crate::listener::Declared;
 use crate::view::View;
 use crate::{Files, Pools};
 
+/// How nginx and HAProxy read the header with which a proxy in front of them names the client's protocol.
+const FORWARDED_PROTOCOL: [&str; 2] = ["$http_x_forwarded_proto", "hdr(x-forwarded-proto)"];
 /// A file counts towards both limits each time that it is included.
 const MAX_FILES: usize = 50_000;
 const MAX_TOTAL_MIB: usize = 64;
@@ -34,6 +38,9 @@ pub(crate) struct Reader {
     pub(crate) limited_backend_ports: BTreeSet<u16>,
     pub(crate) pools: Pools,
     pub(crate) persistence_cookies: BTreeSet<String>,
+    /// The hashes of the parsed texts, in order.
+    pub(crate) hashes: Vec<Hash>,
+    pub(crate) reads_forwarded_protocol: bool,
     pub(crate) unknown: Vec<String>,
     files_read: usize,
     bytes_read: usize,
@@ -63,6 +70,10 @@ impl Reader {
         let (text, located) = text.zip(located)?;
         let text = text.map_err(|error| self.report_unreadable(&located, &error)).ok()?;
         self.bytes_read += text.len();
+
+        self.hashes.push(Hash::of_parts([text.as_bytes()]));
+        let lower = text.to_ascii_lowercase();
+        self.reads_forwarded_protocol |= FORWARDED_PROTOCOL.iter().any(|term| lower.contains(term));
         Some(text)
     }
 

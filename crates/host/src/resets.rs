@@ -32,6 +32,8 @@ pub enum ResetReason {
     Hung,
     /// A health check counts against this node, and the connections were between requests.
     CheckFailed,
+    /// This node has lost a pool, and its load balancer has answered the clients itself.
+    LostPool,
     /// A different node serves the announced VIP.
     VipMoved,
 }

@@ -19,7 +19,7 @@ impl Hash {
     }
 
     /// Hashes a list. The same bytes give a different hash if they are divided differently.
-    pub(crate) fn of_parts<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
+    pub fn of_parts<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut hash = Sha256::new();
         for part in parts {
             add(&mut hash, part);

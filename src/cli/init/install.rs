@@ -9,7 +9,7 @@ use vipward_transport::Keys;
 use super::files::{self, NewFile};
 use super::token::Token;
 use super::tracking_table;
-use super::{Failure, access, instance_ids, restart, site, system};
+use super::{Failure, access, certbot, instance_ids, restart, site, system};
 use crate::cli::prerequisites::{POLICY_FILE, SCRIPT_FILE};
 use crate::cli::{block_on, print};
 use crate::daemon::{self, NodeIdentity};
@@ -35,6 +35,8 @@ pub(super) struct Installation {
     pub(super) files: Vec<String>,
     /// Where the configuration does not fit this node.
     pub(super) warnings: Vec<String>,
+    /// The next step for certbot, if it runs on this node.
+    pub(super) certbot_step: Option<String>,
 }
 
 impl Target {
@@ -140,6 +142,9 @@ impl Target {
         let table_size = node.as_ref().and_then(|node| tracking_table::settings(&config, node.me));
         new.extend(table_size.map(|text| NewFile::public(tracking_table::PATH.into(), text)));
         new.extend(examination.ordering);
+        let certbot =
+            node.as_ref().map(|node| certbot::examine(&config, node.me)).unwrap_or_default();
+        new.extend(certbot.hooks);
         // Last, because the unit does not start without this file.
         new.push(NewFile::public(self.path(CONFIG_FILE), token.configuration.clone()));
 
@@ -149,6 +154,7 @@ impl Target {
         Ok(Installation {
             node,
             warnings: examination.warnings,
+            certbot_step: certbot.step,
             files: created.iter().map(|it| it.path.display().to_string()).collect(),
         })
     }

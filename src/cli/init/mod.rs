@@ -6,6 +6,7 @@
 //! ```
 
 mod access;
+mod certbot;
 mod configuration;
 mod containers;
 mod dns;
@@ -201,7 +202,7 @@ fn join(InitArgs { start, dir, json, .. }: InitArgs) -> Result<Exit, Failure> {
 
 /// Starts the service if requested, and ends with the next steps, which remain valid if it fails to start.
 fn finish(
-    Installation { node, files, warnings }: &Installation,
+    Installation { node, files, warnings, certbot_step }: &Installation,
     host: &HostFacts,
     mut guidance: Guidance,
     start: bool,
@@ -212,6 +213,7 @@ fn finish(
         node.map(|node| system::start_commands(&node.config, node.me, !files.is_empty()));
     let commands = commands.unwrap_or_default();
     guidance.steps.extend(node.map(|node| next_steps::on_this_node(&node.name, &commands, start)));
+    guidance.steps.extend(certbot_step.clone());
 
     if !json {
         // If stdout fails, so does the printing of the steps.

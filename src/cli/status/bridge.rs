@@ -25,7 +25,12 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
 fn describe(bridge: &BridgeDocument, node: &str) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(to) = &bridge.to {
-        lines.push(format!("{to} accepts the connections that {node} would refuse"));
+        lines.push(match &bridge.diversion {
+            Some(why) => {
+                format!("{to} gets the new connections of {node}, because {}", why.message)
+            }
+            None => format!("{to} accepts the connections that {node} would refuse"),
+        });
     }
     if bridge.serving > 0 {
         lines

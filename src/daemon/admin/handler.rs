@@ -1,6 +1,5 @@
 //! Handles the requests of the admin API.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,7 +15,7 @@ use vipward_aws::arbiter::Arbiter;
 use vipward_aws::ec2::Ec2;
 use vipward_cloud::AddressProvider;
 use vipward_config::Config;
-use vipward_core::{CheckEffect, CheckId, Fact, NodeId, Status, Timestamp};
+use vipward_core::{CheckEffect, CheckId, NodeId, Status, Timestamp};
 use vipward_host::checks::{FailureReasons, expiry_time};
 use vipward_host::consistency::{ConsistencyChecker, DiffReader};
 use vipward_host::kernel::AnnouncedAddresses;
@@ -73,6 +72,7 @@ pub(crate) struct AdminHandler {
     pub(crate) bridge: watch::Receiver<BridgeStatus>,
     pub(crate) survey: crate::daemon::site::certificate_watch::SurveyProgress,
     pub(crate) facts: crate::daemon::site::facts::FactProgress,
+    pub(crate) loan: super::divert::Loan,
     pub(crate) running_sync: tokio::sync::Mutex<Option<super::sync::RunningSync>>,
     /// When the last preflight ended.
     pub(crate) preflight_at: Mutex<Option<Timestamp>>,
@@ -107,13 +107,6 @@ impl AdminHandler {
         let (reply, refusals) = oneshot::channel();
         self.core.send(CoreRequest::Refusals(config, reply)).await.ok()?;
         refusals.await.ok()
-    }
-
-    /// Returns the pools and ports on which the nodes disagree.
-    pub(crate) async fn disputed_facts(&self) -> BTreeSet<Fact> {
-        let (reply, facts) = oneshot::channel();
-        let _ = self.core.send(CoreRequest::DisputedFacts(reply)).await; // The daemon may be stopping.
-        facts.await.unwrap_or_default()
     }
 
     /// Records that a preflight check has just finished.
@@ -347,6 +340,14 @@ impl AdminHandler {
             }
             api::AdminRequest::Command { order, by, reply } => {
                 let _ = reply.send(self.order(order, &by).await);
+            }
+            api::AdminRequest::Divert { command, by, reply } => {
+                let outcome = self.divert(command, &by).await;
+                let has_joined = command.start && outcome.as_ref().is_ok_and(|it| it.is_done);
+                // A caller that has given up would never end its share.
+                if reply.send(outcome).is_err() && has_joined {
+                    let _ = self.divert(api::DivertCommand::default(), &by).await;
+                }
             }
             api::AdminRequest::Reload(request) => {
                 // If the queue is full, the request is dropped and the caller gets an error.

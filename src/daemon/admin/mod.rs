@@ -3,6 +3,7 @@
 mod commands;
 mod departure;
 mod details;
+pub(super) mod divert;
 pub(super) mod drills;
 mod failback;
 pub(super) mod handler;

@@ -5,7 +5,7 @@
 //! core can have in flight. Closing a permit must precede a resignation, so the loop allows it a few milliseconds, and
 //! then continues with [`HeldOutputs`].
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, oneshot};
 use vipward_cloud as cloud;
 use vipward_core::{
     ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillCommand, Event, EventKind, Explanation,
-    Fact, GroupId, HeldOutputs, Input, KernelState, Node, NodeId, OperatorId, OperatorResult,
-    Output, Permit, Presence, Status, Switchover, Timestamp,
+    GroupId, HeldOutputs, Input, KernelState, Node, NodeId, OperatorId, OperatorResult, Output,
+    Permit, Presence, Status, Switchover, Timestamp,
 };
 use vipward_host::consistency;
 use vipward_host::kernel::{AnnouncedAddresses, PermitThread};
@@ -34,8 +34,6 @@ pub(crate) enum CoreRequest {
     Status(oneshot::Sender<Status>),
     /// Explains the effect of each possible failure on a group. The reply is `None` if the group does not exist.
     Explain(GroupId, oneshot::Sender<Option<Explanation>>),
-    /// Returns the pools and ports on which the nodes disagree.
-    DisputedFacts(oneshot::Sender<BTreeSet<Fact>>),
     /// Runs an operator command. The reply has no time limit.
     Operator(Command, oneshot::Sender<OperatorResult>),
     /// Returns the core's reasons for rejecting a configuration now, one sentence each. Empty if it is acceptable.
@@ -163,10 +161,6 @@ impl EventLoop {
                 let _ = reply.send(self.node.explain(group, clock::now())); // As above.
                 None
             }
-            CoreRequest::DisputedFacts(reply) => {
-                let _ = reply.send(self.node.disputed_facts()); // As above.
-                None
-            }
             CoreRequest::Operator(command, reply) => {
                 self.last_operator += 1;
                 let id = OperatorId(self.last_operator);
@@ -219,6 +213,8 @@ impl EventLoop {
                 stopped |= due.is_some_and(|output| self.dispatch(output));
             }
             vipward_host::update_if_changed(&self.outputs.queues.pace, self.node.pace());
+            let disputed = self.node.disputed_facts();
+            vipward_host::update_if_changed(&self.outputs.queues.disputed_facts, disputed);
         }
         stopped
     }
@@ -286,6 +282,7 @@ impl EventLoop {
             }
             Output::Permit { group, permit } => self.permit(group, permit),
             Output::RunChecks => self.outputs.queues.run_checks.send_replace(()),
+            Output::UpdateBridge => self.outputs.queues.state_changed.notify_one(),
             Output::Hook(hook) => {
                 if let Err(error) = self.outputs.queues.hooks.try_send(hook) {
                     let point = error.into_inner().point;

@@ -1,10 +1,11 @@
 //! The bounded queues that carry the core's outputs from the heartbeat thread to the subsystems.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{Notify, mpsc, watch};
-use vipward_core::{ArbiterCall, GroupId, Hook, Pace, PersistentState};
+use vipward_core::{ArbiterCall, Fact, GroupId, Hook, Pace, PersistentState, Urgency};
 use vipward_host::{consistency, kernel};
 
 use super::event_loop::TimedEvent;
@@ -29,6 +30,7 @@ pub(crate) struct OutputSenders {
     pub(crate) state_changed: Arc<Notify>,
     pub(crate) kernel: watch::Sender<kernel::DesiredAddresses>,
     pub(crate) pace: watch::Sender<Pace>,
+    pub(crate) disputed_facts: watch::Sender<BTreeMap<Fact, Urgency>>,
     pub(crate) run_checks: watch::Sender<()>,
     pub(crate) hooks: mpsc::Sender<Hook>,
     pub(crate) consistency: mpsc::Sender<consistency::ConsistencyCommand>,
@@ -46,6 +48,7 @@ pub(crate) struct OutputReceivers {
     pub(crate) state_changed: Arc<Notify>,
     pub(crate) kernel: watch::Receiver<kernel::DesiredAddresses>,
     pub(crate) pace: watch::Receiver<Pace>,
+    pub(crate) disputed_facts: watch::Receiver<BTreeMap<Fact, Urgency>>,
     pub(crate) run_checks: watch::Sender<()>,
     pub(crate) hooks: mpsc::Receiver<Hook>,
     pub(crate) consistency: mpsc::Receiver<consistency::ConsistencyCommand>,
@@ -70,6 +73,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
         kernel: watch::Sender::default(),
         run_checks: watch::Sender::default(),
         pace: watch::Sender::default(),
+        disputed_facts: watch::Sender::default(),
         hooks,
         consistency,
         persist: watch::Sender::default(),
@@ -85,6 +89,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
         kernel: senders.kernel.subscribe(),
         run_checks: senders.run_checks.clone(),
         pace: senders.pace.subscribe(),
+        disputed_facts: senders.disputed_facts.subscribe(),
         hooks: hooks_rx,
         consistency: consistency_rx,
         persist: senders.persist.subscribe(),

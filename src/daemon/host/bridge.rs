@@ -5,16 +5,24 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::sync::Notify;
-use vipward_admin::api::{BridgeDocument, CheckFinding, DrainingDocument, FindingSeverity};
+use vipward_admin::api::{
+    BridgeDocument, CheckFinding, DiversionDocument, DrainingDocument, FindingSeverity,
+};
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Address, Config};
-use vipward_core::{CheckId, GroupId, NodeId, Status, Timestamp};
+use vipward_core::{
+    Bridging, CheckId, DiversionReason, DivertedPorts, GroupId, NodeId, Status, Timestamp,
+};
 use vipward_host::Reset;
-use vipward_host::seamless::{self, BridgeContext, BridgeStatus, DrainProgress, GroupBridge};
+use vipward_host::seamless::{
+    self, BridgeContext, BridgeStatus, DrainProgress, GroupBridge, LostServers,
+};
+use vipward_sys::terminal::printable;
 use vipward_transport::{Fetcher, IncomingQuery, QueryRefusal};
 
 use crate::daemon::admin::handler::AdminHandler;
+use crate::site::{Ports, destinations};
 
 /// Gives the bridge access to the core's status, the peers, the event log and the metrics.
 pub(crate) struct DaemonBridgeContext {
@@ -39,8 +47,38 @@ impl BridgeContext for DaemonBridgeContext {
         self.fetcher.session(peer).bridge(tunnel, counts).await.ok()
     }
 
-    fn belongs_to_site(&self, check: CheckId, service: SocketAddr) -> bool {
+    fn belongs_to_site(&self, check: Option<CheckId>, service: SocketAddr) -> bool {
         self.handler.reasons.belongs_to_site(check, service)
+    }
+
+    fn with_coverage(&self, group: GroupId, mut bridging: Bridging) -> Bridging {
+        let config = Arc::clone(&self.handler.config.borrow());
+        let balancer = self.handler.reasons.balancer().filter(|it| !it.has_own_network());
+        let Some((balancer, group)) = balancer.zip(config.groups.get(group.index())) else {
+            return bridging;
+        };
+
+        let Ports { tcp, udp, .. } =
+            Ports::of(&balancer.listeners, &destinations(&config, group, self.handler.me));
+        bridging.covers_all_clients =
+            !tcp.is_empty() && udp.is_empty() && tcp.is_subset(&bridging.ports);
+        if bridging.covers_all_clients {
+            bridging.ports.extend(balancer.listeners.iter().map(|it| it.address.port()));
+        }
+        bridging
+    }
+
+    fn lost_servers(&self, pools: &[Arc<str>]) -> LostServers {
+        let Some(balancer) = self.handler.facts.loaded_balancer() else {
+            return LostServers::default();
+        };
+
+        let lost =
+            balancer.pools.iter().filter(|(name, _)| pools.contains(&printable(name).into()));
+        LostServers {
+            addresses: lost.flat_map(|(_, pool)| pool.servers.iter().copied()).collect(),
+            shows_streams: !balancer.pools.values().any(|pool| pool.hides_traffic),
+        }
     }
 
     fn limited_backend_ports(&self) -> BTreeSet<u16> {
@@ -76,6 +114,7 @@ pub(crate) fn documents(status: &BridgeStatus, now: Timestamp) -> Vec<BridgeDocu
     let document = |bridge: &GroupBridge| BridgeDocument {
         group: bridge.group.clone(),
         to: bridge.next.clone(),
+        diversion: bridge.diversion.as_ref().map(describe_diversion),
         connections: bridge.connections,
         serving: bridge.serving,
         last_used_ms_ago: bridge.last_used_at.map(millis_since),
@@ -83,6 +122,24 @@ pub(crate) fn documents(status: &BridgeStatus, now: Timestamp) -> Vec<BridgeDocu
         not_bridged: bridge.not_bridged.clone(),
     };
     status.groups.iter().map(document).collect()
+}
+
+fn describe_diversion(reason: &DiversionReason) -> DiversionDocument {
+    let (reason, message) = match reason {
+        DiversionReason::FailingCheck => ("failing-check", "a check is failing".to_owned()),
+        DiversionReason::LostPool(pool) => ("lost-pool", format!("pool {pool} was lost")),
+        DiversionReason::Stall => ("stall", "the load balancer is not accepting them".to_owned()),
+        DiversionReason::Request(DivertedPorts::All) => {
+            ("request", "`vipward divert` has requested them".to_owned())
+        }
+        DiversionReason::Request(_) => {
+            ("request", "`vipward divert` has requested them, but only to port 80".to_owned())
+        }
+        DiversionReason::ClosedListener => {
+            ("closed-listener", "the load balancer is not listening".to_owned())
+        }
+    };
+    DiversionDocument { reason: reason.to_owned(), message }
 }
 
 /// Withholds the promise of each bridge whose group has a `misbound` VIP. The rules match only the `private_ip`.

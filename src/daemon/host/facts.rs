@@ -7,10 +7,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
-use vipward_core::{HostFacts, Input, MAX_PERSISTENCE_COOKIES};
+use tokio::time::{sleep, timeout};
+use vipward_core::{Digest, HostFacts, Input, MAX_PERSISTENCE_COOKIES};
 use vipward_discovery::Purpose;
 use vipward_manifest::is_restricted;
+use vipward_sys::clock;
 use vipward_sys::terminal::printable;
 
 use crate::daemon::admin::handler::AdminHandler;
@@ -33,6 +34,7 @@ pub(crate) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Inpu
 
     let send_changes = async {
         let (mut reported, mut unit) = (HostFacts::default(), KnownUnit::default());
+        let mut requests = handler.facts.requests();
         loop {
             let has_private_configuration = has_private_configuration(&handler).await;
             let stopped_unit = unit.name_if_stopped(&handler).await;
@@ -43,7 +45,13 @@ pub(crate) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Inpu
             let persistence_cookies =
                 cookies.take(MAX_PERSISTENCE_COOKIES).map(|name| printable(name).into()).collect();
 
+            let is_uncompared = handler.config.borrow().consistency.files.is_empty();
+            let loaded = handler.facts.loaded_balancer().filter(|_| is_uncompared);
+
             let facts = HostFacts {
+                loaded_files: loaded.map(|balancer| Digest(balancer.fingerprint.0)),
+                awaits_port_tests: clock::now().since(*requests.borrow_and_update())
+                    < POLL_INTERVAL,
                 may_limit_probes,
                 persistence_cookies,
                 has_private_configuration,
@@ -53,7 +61,7 @@ pub(crate) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Inpu
                 // This fails only while the daemon is stopping.
                 let _ = inputs.send(Input::HostFacts(facts)).await;
             }
-            sleep(POLL_INTERVAL).await;
+            let _ = timeout(POLL_INTERVAL, requests.changed()).await;
         }
     };
     tokio::join!(test_requests, send_changes, report_certificate_files(&handler, &inputs));

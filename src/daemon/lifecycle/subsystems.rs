@@ -176,7 +176,8 @@ impl Subsystems {
             run_checks: outputs.run_checks,
             site_warnings: Mutex::default(),
             survey: crate::daemon::site::certificate_watch::SurveyProgress::default(),
-            facts: crate::daemon::site::facts::FactProgress::default(),
+            facts: crate::daemon::site::facts::FactProgress::new(outputs.disputed_facts),
+            loan: crate::daemon::admin::divert::Loan::new(context.inputs.clone()),
             unloaded_file: Mutex::default(),
         });
         context.spawn(crate::daemon::reload::unloaded_file::watch(Arc::clone(&handler)));

@@ -51,6 +51,20 @@ fn the_comparative_check_is_written_only_if_it_passes() {
 }
 
 #[test]
+fn a_limit_on_a_redirects_destination_does_not_fail_the_check() {
+    on_node(|node| {
+        let file = plain_site(node);
+        let zone = "limit_req_zone $server_port zone=all:1m rate=1r/m;";
+        let login = "location = / { return 302 /login; } \
+                     location /login { limit_req zone=all; proxy_pass http://127.0.0.1:81; }";
+        node.start_nginx(&(server(&["listen 80;", PROXY, login]) + zone));
+
+        node.check(&file);
+        node.assert_has(&node.check(&file).stdout, &["check web-site: passes"]);
+    });
+}
+
+#[test]
 fn a_rate_limit_does_not_disable_the_check() {
     on_node(|node| {
         plain_site(node);

@@ -24,7 +24,8 @@ UPGRADE = f"GET / HTTP/1.1\r\nHost: {SERVER_NAME}\r\nConnection: upgrade\r\nUpgr
 GRPC_SERVER = f"""import concurrent.futures, grpc
 server = grpc.server(concurrent.futures.ThreadPoolExecutor())
 method = grpc.unary_unary_rpc_method_handler(lambda request, context: request)
-server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Echo", {{"Say": method}})])
+stream = grpc.stream_stream_rpc_method_handler(lambda requests, context: iter(requests))
+server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Echo", {{"Say": method, "Repeat": stream}})])
 for port in {BACKEND_PORTS}:
     server.add_insecure_port(f"0.0.0.0:{{port}}")
 server.start()

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
+use super::divert::{DivertCommand, DivertDocument};
 use super::handle::{COMMAND_TIMEOUT, DIFF_TIMEOUT, JOURNALS_TIMEOUT, RELOAD_TIMEOUT};
 use super::reload::{ReloadCommand, ReloadDocument};
 use super::routes::MessageBody;
@@ -152,6 +153,18 @@ impl Client {
         let outcome: MessageBody =
             serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))?;
         Ok(outcome.message)
+    }
+
+    /// Starts or ends a diversion to this node.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`]; `Refused` has the reason.
+    pub async fn divert(&self, command: DivertCommand) -> Result<DivertDocument, ClientError> {
+        let body = serde_json::to_vec(&command).map_err(|error| self.unexpected(&error))?;
+        let limit = COMMAND_TIMEOUT + RESPONSE_TIMEOUT;
+        let bytes = self.request(Method::POST, "/v1/divert", body, limit).await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
     /// Makes the daemon reload its configuration, and returns the result, whether or not the file was accepted.

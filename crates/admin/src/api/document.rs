@@ -10,7 +10,7 @@ mod pending;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub use bridge::{BridgeDocument, DrainingDocument};
+pub use bridge::{BridgeDocument, DiversionDocument, DrainingDocument};
 pub use conversion::StatusContext;
 pub use lvs::*;
 pub use pending::PendingDocument;

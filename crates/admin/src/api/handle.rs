@@ -12,8 +12,8 @@ use vipward_manifest::DiffDocument;
 
 use super::reload::{ReloadCommand, ReloadDocument, ReloadRequest};
 use super::{
-    DrillRequest, ExplainDocument, SignalsDocument, StatusDocument, SyncRequest, TuningDocument,
-    UnloadedDocument,
+    DivertCommand, DivertDocument, DrillRequest, ExplainDocument, SignalsDocument, StatusDocument,
+    SyncRequest, TuningDocument, UnloadedDocument,
 };
 use crate::journal::{FailoverSummary, SinceError};
 
@@ -51,6 +51,15 @@ pub enum AdminRequest {
         by: String,
         /// Receives the success or failure message.
         reply: oneshot::Sender<Result<String, String>>,
+    },
+    /// Start or end a diversion to this node.
+    Divert {
+        /// The command.
+        command: DivertCommand,
+        /// The user who issued the command on the socket.
+        by: String,
+        /// Receives the result, or the reason for a refusal.
+        reply: oneshot::Sender<Result<DivertDocument, String>>,
     },
     /// Reload the configuration.
     Reload(ReloadRequest),
@@ -299,6 +308,17 @@ impl DaemonHandle {
             Err("the daemon did not report the command's result; see `sudo vipward status`"
                 .to_owned())
         })
+    }
+
+    /// Starts or ends a diversion to this node.
+    pub(super) async fn divert(
+        &self,
+        command: DivertCommand,
+        by: String,
+    ) -> Result<DivertDocument, String> {
+        let request = |reply| AdminRequest::Divert { command, by, reply };
+        let outcome = self.ask(COMMAND_TIMEOUT, request).await;
+        outcome.unwrap_or_else(|| Err("the request timed out".to_owned()))
     }
 
     /// Reloads the configuration. Returns `None` if the daemon does not report the result.

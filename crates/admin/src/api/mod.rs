@@ -14,6 +14,7 @@ mod allowed_hosts;
 mod caller;
 mod client;
 mod connection_limit;
+mod divert;
 mod document;
 mod drill;
 mod explanation;
@@ -33,6 +34,7 @@ mod unloaded;
 
 pub use allowed_hosts::AllowedHosts;
 pub use client::{Client, ClientError, EventLines};
+pub use divert::{DivertCommand, DivertDocument};
 pub use document::*;
 pub use drill::{DrillRequest, DrillStepDocument};
 pub use explanation::*;

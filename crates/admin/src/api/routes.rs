@@ -24,9 +24,9 @@ use super::handle::{COMMAND_TIMEOUT, JOURNALS_TIMEOUT};
 use super::reload::ReloadCommand;
 use super::stream::{EventBody, Framing};
 use super::{
-    AdmitCommand, BootstrapCommand, CheckReport, DaemonHandle, DrillRequest, EventQuery,
-    LvsDrainCommand, MaintenanceCommand, OperatorCommand, StatusDocument, SwitchoverCommand,
-    SyncRequest,
+    AdmitCommand, BootstrapCommand, CheckReport, DaemonHandle, DivertCommand, DrillRequest,
+    EventQuery, LvsDrainCommand, MaintenanceCommand, OperatorCommand, StatusDocument,
+    SwitchoverCommand, SyncRequest,
 };
 
 /// The size limit of a request body.
@@ -100,6 +100,7 @@ pub fn operator_routes(handle: DaemonHandle) -> Router {
         .route("/v1/status", get(detailed_status))
         .route("/v1/switchover", post(switchover))
         .route("/v1/maintenance", post(maintenance))
+        .route("/v1/divert", post(divert))
         .route("/v1/admit", post(admit))
         .route("/v1/bootstrap", post(bootstrap))
         .route("/v1/lvs/drain", post(lvs_drain))
@@ -230,6 +231,17 @@ async fn maintenance(
     Json(order): Json<MaintenanceCommand>,
 ) -> Response {
     execute(&shared, caller, OperatorCommand::Maintenance(order)).await
+}
+
+async fn divert(
+    State(shared): State<RouteState>,
+    Extension(caller): Extension<Caller>,
+    Json(command): Json<DivertCommand>,
+) -> Response {
+    match shared.handle.divert(command, caller.name().await).await {
+        Ok(result) => Json(result).into_response(),
+        Err(message) => (StatusCode::CONFLICT, Json(MessageBody { message })).into_response(),
+    }
 }
 
 async fn admit(

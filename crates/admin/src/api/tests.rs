@@ -77,6 +77,7 @@ fn handle(status: Option<Status>) -> DaemonHandle {
                 (AdminRequest::Check { reply }, _) => {
                     let _ = reply.send(CheckReport::default());
                 }
+                (ask @ AdminRequest::Divert { .. }, _) => unanswered.push(ask),
                 (ask @ AdminRequest::Status { .. }, None) => unanswered.push(ask),
             }
         }

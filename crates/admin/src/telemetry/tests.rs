@@ -106,6 +106,7 @@ fn status() -> Status {
         explained: Vec::new(),
         last_failover: None,
         drill: None,
+        loan: None,
         followed: None,
         delivered: None,
         verdict: vec![Verdict {

@@ -15,6 +15,7 @@ mod activity;
 mod drain;
 mod eviction;
 mod hang;
+mod own_answers;
 mod path;
 mod peer;
 mod queues;
@@ -29,6 +30,7 @@ use drain::{Conditions, Drains};
 pub use drain::{Cut, Drain};
 pub use eviction::Eviction;
 pub use hang::HangDetector;
+pub use own_answers::OwnAnswers;
 use path::Paths;
 pub use path::{Blockage, Path, PathState, Stage, TestOutcome};
 use peer::{Peer, Tunnel};
@@ -37,6 +39,7 @@ pub use sample::ConnectionSample;
 pub use stall::{QUEUE_SAMPLE_INTERVAL, QueueState, StallDetector};
 use vipward_faults::fault;
 
+use crate::protocol::diversion::{DiversionReason, DivertedPorts};
 use crate::protocol::status::GroupStatus;
 use crate::protocol::types::{GroupId, NodeId, Standing, Term, Timestamp};
 
@@ -91,11 +94,10 @@ pub struct Plan {
     pub elsewhere: Action,
     /// Set while this node accepts the new client connections that peers forward through the tunnel.
     pub willing: Action,
-    /// Set while a health check counts against this node or suspects a hang, so that new connections go to a peer even if a local
-    /// socket is listening.
-    pub divert: Action,
-    /// Set while only a suspicion diverts new connections. A peer's refusal is then withheld from the client, which tries
-    /// again, because this node would have kept it waiting too.
+    /// The ports whose new connections go to a peer even if a local socket is listening.
+    pub diverted: DivertedPorts,
+    /// Set while new connections are diverted although no check fails. A peer's refusal is then withheld from the client,
+    /// which tries again, because this node may be able to serve it by then.
     pub suspected: Action,
     /// The changes to the nftables set elements for each other load balancer of the group.
     pub peers: BTreeMap<NodeId, PeerPlan>,
@@ -242,12 +244,18 @@ impl Bridge {
         // Connections that this node cannot accept go to the best peer with a working tunnel (rule: bridge).
         let is_usable = |node: &&NodeId| known(node).tunnel(status.group) == Tunnel::Working;
         let blocked_paths = |node: &&NodeId| self.paths.blocked(status.group, **node).count();
-        let preferred_first = view.substitutes.iter().chain(&view.successors);
+        let substitutes = view.diversion.as_ref().map_or(&[][..], |it| &it.substitutes);
+        let preferred_first = substitutes.iter().chain(&view.successors);
         let best = preferred_first.filter(is_usable).min_by_key(blocked_paths);
         // Serving most clients is better than refusing all of them (rule: hung worker).
         let last_resort = peers.iter().filter(|it| group.partly_hung.contains(it)).find(is_usable);
         let next = best.or(last_resort).filter(|_| group.has_recently_received(now));
-        let diverts = view.is_failing || next.is_some_and(|it| view.substitutes.contains(it));
+        let reason = view.diversion.as_ref().map(|diversion| &diversion.reason);
+        let is_failing = reason == Some(&DiversionReason::FailingCheck);
+        let has_substitute = is_failing || next.is_some_and(|it| substitutes.contains(it));
+        let diverted =
+            reason.filter(|_| has_substitute).map(DiversionReason::ports).unwrap_or_default();
+        let diverts = diverted != DivertedPorts::None;
         if diverts {
             group.activity.on_diverting(now);
         }
@@ -290,8 +298,8 @@ impl Bridge {
             moving: Action::renew_if(is_moving),
             elsewhere: Action::renew_if(!view.may_receive),
             willing: Action::renew_if(view.is_willing),
-            divert: Action::renew_if(diverts),
-            suspected: Action::renew_if(diverts && !view.is_failing),
+            diverted,
+            suspected: Action::renew_if(diverts && !is_failing),
             peers: plans,
         }
     }

@@ -6,6 +6,9 @@
 //! A shared outage begins and ends between any two nodes' tests. A fact is therefore lost only if a peer has passed it
 //! in the middle of this node's failures: well after the first, and well before the latest.
 //!
+//! A diversion is reversible, so a single exchange suffices for it: this node fails, the peer learns of that and passes,
+//! and this node fails again. The fact is then *isolated*.
+//!
 //! Ports are tested crosswise. A node's test of a peer's port is compared with that peer's test of the node's port, so
 //! a lost port is closed on the peer.
 
@@ -16,7 +19,7 @@ use std::time::Duration;
 use vipward_faults::fault;
 
 use crate::cluster::shared::Shared;
-use crate::protocol::facts::{Fact, FactPlan, FactReport, FactScope};
+use crate::protocol::facts::{Fact, FactPlan, FactReport, FactScope, Urgency};
 use crate::protocol::types::{GroupId, NodeId, Timestamp};
 
 /// The limit on each kind of failing fact in a heartbeat: contradicted ones, and those whose turn it is.
@@ -35,6 +38,12 @@ pub(crate) struct Facts {
     failing: BTreeSet<Fact>,
     /// The failing facts that a peer has passed meanwhile.
     lost: BTreeSet<Fact>,
+    /// The facts that fail on a peer, each with the time at which this node learned that.
+    questioned: BTreeMap<Fact, Timestamp>,
+    /// The failing facts that a peer has passed after the first failure, each with the time at which this node learned that.
+    answered: BTreeMap<Fact, Timestamp>,
+    /// The answered facts that have failed again.
+    isolated: BTreeSet<Fact>,
 }
 
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
@@ -56,11 +65,25 @@ impl Facts {
         Self { tests: tests.collect(), ..Self::default() }
     }
 
-    /// Whether a move could help against the loss of `fact`. A pool that has never worked may be a mistake on all nodes,
-    /// and a local one may be a helper that runs on only one.
-    pub(crate) fn justifies_move(&self, fact: &Fact) -> bool {
+    /// Whether a peer could help against the loss of `fact`. Unless the site's GET fails too, a pool that has never worked
+    /// may be a mistake on all nodes, and a local one may be a helper that runs on only one.
+    pub(crate) fn justifies_leaving(&self, fact: &Fact, site_fails: bool) -> bool {
         let tests = self.tests.get(fact).filter(|_| matches!(fact, Fact::Pool(_)));
-        tests.is_some_and(|tests| tests.has_ever_passed && !tests.scope.is_local)
+        tests.is_some_and(|tests| site_fails || tests.has_ever_passed && !tests.scope.is_local)
+    }
+
+    /// The group's facts that have failed both before and after a peer's pass.
+    pub(crate) fn isolated(&self, group: GroupId) -> impl Iterator<Item = &Fact> {
+        self.isolated.iter().filter(move |fact| self.concerns(fact, group))
+    }
+
+    pub(crate) fn is_failing(&self, fact: &Fact) -> bool {
+        self.failing.contains(fact)
+    }
+
+    /// Whether the fact is planned, and its last test has not passed.
+    pub(crate) fn awaits_pass(&self, fact: &Fact) -> bool {
+        self.tests.get(fact).is_some_and(|tests| tests.passed_at.is_none())
     }
 
     fn concerns(&self, fact: &Fact, group: GroupId) -> bool {
@@ -91,7 +114,15 @@ impl Shared {
 
         let is_failing = tests.failing_since.is_some();
         let is_confirmed = tests.contradicted_at.is_some_and(|at| began >= at + LAG);
+        let is_answered = self.facts.answered.get(&fact).is_some_and(|at| began >= *at);
+        let is_isolated = is_answered || self.facts.isolated.contains(&fact);
+
+        // A peer's diversion, or this node's own, waits for this result.
+        let has_changed = tests.has_ever_passed && is_failing != self.facts.failing.contains(&fact);
+        self.beat_now |= has_changed || self.facts.questioned.contains_key(&fact);
+
         for (set, is_member) in [
+            (&mut self.facts.isolated, is_failing && is_isolated),
             (&mut self.facts.failing, is_failing),
             (&mut self.facts.lost, is_failing && is_confirmed),
         ] {
@@ -101,6 +132,37 @@ impl Shared {
                 set.remove(&fact);
             }
         }
+    }
+
+    /// Follows the peers' reports.
+    #[fault(EarlierPassIsolates: is_later = true)]
+    pub(crate) fn note_fact_reports(&mut self) {
+        let (mut questioned, mut answered) = (BTreeMap::new(), BTreeMap::new());
+        let since = |known: &BTreeMap<Fact, Timestamp>, fact: &Fact| {
+            known.get(fact).copied().unwrap_or(self.now)
+        };
+
+        for peer in self.other_balancers() {
+            for fact in self.facts_failing_only_on(peer) {
+                questioned.insert(fact.clone(), since(&self.facts.questioned, &fact));
+            }
+
+            for (fact, _) in self.reports_of(peer) {
+                let failing_since = self.facts.tests.get(&fact).and_then(|it| it.failing_since);
+                let Some((failure, pass)) = failing_since.zip(self.fact_passed_at(peer, &fact))
+                else {
+                    continue;
+                };
+                // The pass follows a report of a failure, so the time in transit needs no margin.
+                let is_later = pass + self.interval() >= failure;
+                if is_later {
+                    answered.insert(fact.clone(), since(&self.facts.answered, &fact));
+                }
+            }
+        }
+
+        self.facts.isolated.retain(|fact| answered.contains_key(fact));
+        (self.facts.questioned, self.facts.answered) = (questioned, answered);
     }
 
     /// A reachable peer's reports, each with the fact of this node that it is compared with.
@@ -126,6 +188,11 @@ impl Shared {
         Some(*received_at - age.saturating_add(self.interval()))
     }
 
+    /// Whether `peer` reports that its last test of `fact` has failed.
+    pub(crate) fn fact_fails_on(&self, peer: NodeId, fact: &Fact) -> bool {
+        self.reports_of(peer).any(|(own, pass_age)| own == *fact && pass_age.is_none())
+    }
+
     /// The facts that fail on this node and pass on a peer, according to the last results.
     fn contradicted_facts(&self) -> BTreeSet<Fact> {
         let reports = self.other_balancers().flat_map(|peer| self.reports_of(peer));
@@ -141,11 +208,32 @@ impl Shared {
         failing.map(|(fact, _)| fact).filter(is_different)
     }
 
-    /// The facts on which the nodes disagree. They should be tested every second.
-    pub(crate) fn disputed_facts(&self) -> BTreeSet<Fact> {
-        let mut disputed = self.contradicted_facts();
-        disputed.extend(self.other_balancers().flat_map(|peer| self.facts_failing_only_on(peer)));
-        disputed
+    /// The facts on which the nodes disagree, or that a peer wants to have tested.
+    pub(crate) fn disputed_facts(&self) -> BTreeMap<Fact, Urgency> {
+        let soon = self.contradicted_facts().into_iter().map(|fact| (fact, Urgency::Soon));
+        let now = self.facts.questioned.keys().chain(self.facts.answered.keys());
+        soon.chain(now.chain(self.awaited_ports()).map(|fact| (fact.clone(), Urgency::Now)))
+            .collect()
+    }
+
+    /// The ports of the peers on which `vipward wait` is running.
+    fn awaited_ports(&self) -> impl Iterator<Item = &Fact> {
+        let is_waiting = |peer: &NodeId| {
+            self.live_beat(*peer).is_some_and(|beat| beat.host_facts.awaits_port_tests)
+        };
+
+        self.other_balancers().filter(is_waiting).flat_map(move |peer| {
+            let is_of_peer = move |fact: &&Fact| {
+                matches!(fact, Fact::Port { node, .. } if **node == *self.config.name(peer))
+            };
+            self.facts.tests.keys().filter(is_of_peer)
+        })
+    }
+
+    /// Whether a pool has just become unreachable on only one node.
+    pub(crate) fn has_new_pool_dispute(&self) -> bool {
+        let mut disputed = self.facts.questioned.iter().chain(&self.facts.answered);
+        disputed.any(|(fact, since)| matches!(fact, Fact::Pool(_)) && *since == self.now)
     }
 
     /// The results for this node's heartbeat.
@@ -160,10 +248,9 @@ impl Shared {
         let mut reports: BTreeMap<Fact, Option<Duration>> =
             contradicted.chain(in_turn.cloned()).map(|fact| (fact, None)).collect();
 
-        let answered = self.other_balancers().flat_map(|peer| self.facts_failing_only_on(peer));
-        let answers = answered.filter_map(|fact| {
-            let age = self.now.since(self.facts.passed_at(&fact)?);
-            Some((fact, Some(age)))
+        let answers = self.facts.questioned.iter().filter_map(|(fact, asked_at)| {
+            let passed_at = self.facts.passed_at(fact).filter(|at| at >= asked_at)?;
+            Some((fact.clone(), Some(self.now.since(passed_at))))
         });
         reports.extend(answers.take(MAX_REPORTED * 4));
 

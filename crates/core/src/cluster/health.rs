@@ -41,6 +41,16 @@ pub(crate) struct Check {
     pub(crate) passed_with: Option<Digest>,
     /// The times of the runs, if the check is comparative.
     pub(crate) runs: Runs,
+    /// Set if the load balancer has refused a connection since the last passed run.
+    pub(crate) refusal: Option<Refusal>,
+}
+
+/// A check's refused connections (rule: closed listener).
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(crate) struct Refusal {
+    pub(crate) since: Timestamp,
+    /// Whether the latest one has not counted as a failure.
+    pub(crate) is_tolerated: bool,
 }
 
 impl Check {
@@ -57,6 +67,7 @@ impl Check {
             last_digest: None,
             passed_with: None,
             runs: Runs::default(),
+            refusal: None,
         }
     }
 

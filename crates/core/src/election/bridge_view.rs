@@ -7,6 +7,7 @@ use vipward_faults::fault;
 use crate::cluster::health;
 use crate::cluster::shared::Shared;
 use crate::election::group::{Group, Role};
+use crate::protocol::diversion::{Diversion, DiversionReason};
 use crate::protocol::input::Suspicion;
 use crate::protocol::status::{BridgeView, EvictionScope};
 use crate::protocol::types::{NodeId, Timestamp};
@@ -29,9 +30,6 @@ impl Group {
         successors.sort_by_key(|node| Reverse((is_elected(*node), self.peer_rank(shared, *node))));
 
         let suspicion = health::suspicion(&shared.config, &shared.checks, self.id, now);
-        let is_substitute =
-            |node: &NodeId| suspicion.is_some() && self.serves_equally(shared, *node);
-        let substitutes = successors.iter().copied().filter(is_substitute).collect();
 
         let may_serve =
             |node: &NodeId| successors.contains(node) || shared.live_beat(*node).is_none();
@@ -41,14 +39,59 @@ impl Group {
             is_owner: is_master && !is_leaving && self.ownership.holds_all(),
             may_receive: is_master || !self.ownership.have_all_left(shared),
             is_willing: shared.standing.is_eligible(),
-            is_failing: has_fatal_failure || self.sheds_clients(shared),
+            diversion: self.diversion(shared, has_fatal_failure, suspicion.is_some(), &successors),
+            lost_pools: self.pool_diversion.as_ref().map(|it| it.unreachable_pools(shared)),
             eviction,
             is_partly_hung: suspicion == Some(Suspicion::SomeWorkers)
                 && self.evicting_check(shared).is_none(),
             successors,
-            substitutes,
             serving_peer,
         }
+    }
+
+    /// Decides whether new connections go to one of the `successors`, and why (rule: diversion).
+    fn diversion(
+        &self,
+        shared: &Shared,
+        has_fatal_failure: bool,
+        is_stalled: bool,
+        successors: &[NodeId],
+    ) -> Option<Diversion> {
+        let to_any = |reason| Diversion { reason, substitutes: successors.to_vec() };
+        let to_some = |reason, is_substitute: &dyn Fn(NodeId) -> bool| {
+            let substitutes: Vec<_> =
+                successors.iter().copied().filter(|node| is_substitute(*node)).collect();
+            (!substitutes.is_empty()).then_some(Diversion { reason, substitutes })
+        };
+
+        let lost_pool = || {
+            let lost = self.pool_diversion.as_ref()?;
+            let reason = DiversionReason::LostPool(lost.first_pool()?);
+            to_some(reason, &|node| lost.substitutes.contains(&node))
+        };
+        let failing_site =
+            || self.sheds_clients(shared).then(|| to_any(DiversionReason::FailingCheck));
+        let stall = || {
+            to_some(DiversionReason::Stall, &|node| is_stalled && self.serves_equally(shared, node))
+        };
+        let request = || {
+            let grant = self.loan.grant?;
+            to_some(DiversionReason::Request(grant.ports), &|node| node == grant.holder)
+        };
+        let closed_listener = || {
+            let mut refusals = shared.checks.iter().filter_map(|check| check.refusal);
+            refusals
+                .any(|refusal| refusal.is_tolerated)
+                .then(|| to_any(DiversionReason::ClosedListener))
+        };
+
+        has_fatal_failure
+            .then(|| to_any(DiversionReason::FailingCheck))
+            .or_else(lost_pool)
+            .or_else(failing_site)
+            .or_else(stall)
+            .or_else(request)
+            .or_else(closed_listener)
     }
 
     /// Most stalls end by themselves, and a client is better off waiting than with an earlier release or a broken site.

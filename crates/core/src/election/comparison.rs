@@ -64,7 +64,7 @@ impl CheckComparison {
 }
 
 impl Group {
-    fn comparative_checks<'a>(
+    pub(super) fn comparative_checks<'a>(
         &self,
         shared: &'a Shared,
     ) -> impl Iterator<Item = (&'a CheckConfig, &'a Check)> {
@@ -96,6 +96,7 @@ impl Group {
                 .as_ref()
                 .map(|failure| Arc::clone(&failure.description)),
             lost_facts: shared.lost_facts(self.id),
+            diverted_pool: self.postponing_pool(shared),
             has_yielded: self.has_yielded_by_comparison(shared),
             last_move: last_move.map(|(term, _)| ComparativeMove { term, pause_left }),
         }
@@ -207,7 +208,8 @@ impl Group {
     fn pool_lost_against(&self, shared: &Shared, peer: NodeId) -> Option<CheckFailure> {
         let me = shared.config.me;
         let pool = shared.lost_facts(self.id).into_iter().find(|fact| {
-            shared.facts.justifies_move(fact) && shared.fact_passed_at(peer, fact).is_some()
+            shared.facts.justifies_leaving(fact, false)
+                && shared.fact_passed_at(peer, fact).is_some()
         })?;
 
         let is_better = self.was_elected_last(me)
@@ -263,8 +265,10 @@ impl Group {
         let of_pools = self
             .standbys(shared, Some(me))
             .filter_map(|peer| Some((peer, self.pool_lost_against(shared, peer)?)));
+        let is_postponed = self.postponing_pool(shared).is_some();
         let decisive = of_checks.chain(of_pools).find(|(peer, _)| {
-            !self.was_elected_last(*peer)
+            !is_postponed
+                && !self.was_elected_last(*peer)
                 && self.can_take_all_vips(shared, *peer)
                 && !shared.is_about_to_leave(*peer)
         });

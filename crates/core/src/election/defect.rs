@@ -10,7 +10,7 @@ use vipward_faults::fault;
 use crate::cluster::shared::Shared;
 use crate::election::group::Group;
 use crate::protocol::certificate::CertificateState;
-use crate::protocol::comparison::CheckReport;
+use crate::protocol::comparison::{CheckReport, ComparisonReport};
 use crate::protocol::facts::Fact;
 use crate::protocol::history::ChangedSide;
 use crate::protocol::types::NodeId;
@@ -66,19 +66,35 @@ impl Group {
         standby: NodeId,
         master: NodeId,
     ) -> Option<Defect> {
+        let certificate = || self.certificate_defect(shared, standby, master);
+        self.defect_in_service(shared, standby, master).or_else(certificate)
+    }
+
+    /// A defect that also concerns clients without TLS.
+    pub(super) fn defect_in_service(
+        &self,
+        shared: &Shared,
+        standby: NodeId,
+        master: NodeId,
+    ) -> Option<Defect> {
         let has_lost_link =
             self.has_lost_link(shared, standby) && !self.has_lost_link(shared, master);
         let check = || self.check_failing_only_on(shared, standby, master).map(Defect::Check);
-        let certificate = || {
-            let (name, state) = shared.certificate_worse_on(standby, master)?;
-            Some(Defect::Certificate(name, state))
-        };
-        let file =
-            || shared.certificate_file_missing_on(standby, master).map(Defect::CertificateFile);
         let fact = || self.fact_lost_on(shared, standby, master);
 
-        let link = has_lost_link.then_some(Defect::Link);
-        link.or_else(check).or_else(certificate).or_else(file).or_else(fact)
+        has_lost_link.then_some(Defect::Link).or_else(check).or_else(fact)
+    }
+
+    pub(crate) fn certificate_defect(
+        &self,
+        shared: &Shared,
+        standby: NodeId,
+        master: NodeId,
+    ) -> Option<Defect> {
+        let file =
+            || shared.certificate_file_missing_on(standby, master).map(Defect::CertificateFile);
+        let worse = shared.certificate_worse_on(standby, master);
+        worse.map(|(name, state)| Defect::Certificate(name, state)).or_else(file)
     }
 
     /// A pool or a port that `node` has lost, and `other` has not (rule: lost fact).
@@ -90,13 +106,12 @@ impl Group {
         other: NodeId,
     ) -> Option<Defect> {
         let of_other = self.comparison_of(shared, other).lost_facts;
-        let pool =
-            self.comparison_of(shared, node).lost_facts.into_iter().find_map(|fact| match &fact {
-                Fact::Pool(name) if !of_other.contains(&fact) => {
-                    Some(Defect::Pool(Arc::clone(name)))
-                }
-                Fact::Pool(_) | Fact::Port { .. } => None,
-            });
+        let ComparisonReport { lost_facts, diverted_pool, .. } = self.comparison_of(shared, node);
+        let mut lost = lost_facts.into_iter().chain(diverted_pool.map(Fact::Pool));
+        let pool = lost.find_map(|fact| match &fact {
+            Fact::Pool(name) if !of_other.contains(&fact) => Some(Defect::Pool(Arc::clone(name))),
+            Fact::Pool(_) | Fact::Port { .. } => None,
+        });
 
         pool.or_else(|| {
             of_other.iter().find_map(|fact| match fact {
@@ -181,6 +196,12 @@ impl Shared {
             true => Some((self.contents(), self.load())),
             false => self.live_beat(node).map(|beat| (beat.contents, beat.loaded)),
         };
+        let loaded_files = |node| match node == self.config.me {
+            true => self.host_facts.loaded_files,
+            false => self.live_beat(node)?.host_facts.loaded_files,
+        };
+
         configuration(node) == configuration(other)
+            && loaded_files(node).zip(loaded_files(other)).is_none_or(|(own, others)| own == others)
     }
 }

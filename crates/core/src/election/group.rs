@@ -19,6 +19,7 @@ use crate::election::comparison::CheckComparison;
 use crate::election::damping::Damping;
 use crate::election::graceful_restart::PendingRestart;
 use crate::election::handover::{Evacuation, Handover};
+use crate::election::lost_pool::PoolDiversion;
 use crate::election::move_backoff::FailedMoves;
 use crate::election::prevention::Prevention;
 use crate::election::resumption::Resumption;
@@ -26,6 +27,7 @@ use crate::election::takeover::Resignation;
 use crate::election::voter::Voter;
 use crate::protocol::alarm::AlarmName;
 use crate::protocol::config::Config;
+use crate::protocol::diversion::{Bridging, LoanReport};
 use crate::protocol::event::{Event, EventKind, RoleName};
 use crate::protocol::message::{Denial, Promised, Rank, Withdrawal, WithdrawalKind};
 use crate::protocol::output::HookPoint;
@@ -78,6 +80,11 @@ pub(crate) struct Group {
     pub(crate) damping: Damping,
     pub(crate) ability: Ability,
     pub(crate) comparison: CheckComparison,
+    /// What the bridge last reported.
+    pub(crate) bridging: Bridging,
+    pub(crate) pool_diversion: Option<PoolDiversion>,
+    /// This node's request for the new connections, and its grant as master.
+    pub(crate) loan: LoanReport,
     pub(crate) resignation: Resignation,
     pub(crate) resumption: Resumption,
     /// The start time of the last candidacy, if it failed because too few voters answered.
@@ -232,6 +239,9 @@ impl Group {
             damping: Damping::default(),
             ability: Ability::default(),
             comparison: CheckComparison::default(),
+            bridging: Bridging::default(),
+            pool_diversion: None,
+            loan: LoanReport::default(),
             resignation: Resignation::default(),
             resumption: Resumption::default(),
             unanswered_at: None,

@@ -3,6 +3,7 @@
 mod alarms;
 mod arbiter_answers;
 mod bootstrap;
+mod borrowing;
 mod clearance;
 mod commands;
 mod degradation;
@@ -15,6 +16,7 @@ pub(crate) mod membership;
 mod messages;
 mod pace;
 mod reference;
+mod refused_checks;
 mod repair;
 mod snapshot;
 mod standing;
@@ -43,7 +45,7 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::Config;
 use crate::protocol::event::{Event, EventKind};
-use crate::protocol::facts::Fact;
+use crate::protocol::facts::{Fact, Urgency};
 use crate::protocol::input::{Input, PersistentState};
 use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, CheckId, Timestamp};
@@ -70,6 +72,8 @@ pub struct Node {
     unapplied_since: Option<Timestamp>,
     /// Until when the site is requested quickly.
     quick_until: Timestamp,
+    /// The running `vipward divert` on this node.
+    borrowing: Option<borrowing::Borrowing>,
 }
 
 impl Node {
@@ -96,6 +100,7 @@ impl Node {
             drift_since: None,
             unapplied_since: None,
             quick_until: now,
+            borrowing: None,
         }
     }
 
@@ -178,12 +183,22 @@ impl Node {
             Input::ComparativeResult { check, outcome, took } => {
                 self.on_comparative_result(check, outcome, took, out);
             }
+            Input::ConnectionRefused { check, port } => self.on_refused_check(check, port, out),
+            Input::Bridging(group, bridging) => {
+                if let Some(group) = find_mut(&mut self.groups, group) {
+                    group.bridging = bridging;
+                }
+            }
+            Input::Borrow(request) => self.on_borrow(request),
             Input::Facts(plan) => self.shared.facts = Facts::new(&plan),
             Input::FactResult { fact, passed, took } => self.shared.record_fact(fact, passed, took),
             Input::ExpiredCertificates(names) => {
                 self.shared.certificates.set_expired(names.as_deref())
             }
-            Input::HostFacts(facts) => self.shared.host_facts = facts,
+            Input::HostFacts(facts) => {
+                self.shared.beat_now |= facts.awaits_port_tests;
+                self.shared.host_facts = facts;
+            }
             Input::DiscoveredInputs(inputs) => self.shared.record_inputs(inputs),
             Input::Handshakes(results) => self.shared.certificates.set_handshakes(now, &results),
             Input::CertificateFiles(paths) => self.shared.certificates.files.replace(now, paths),
@@ -298,7 +313,7 @@ impl Node {
 
     /// The pools and ports on which the nodes disagree. They should be tested every second.
     #[must_use]
-    pub fn disputed_facts(&self) -> std::collections::BTreeSet<Fact> {
+    pub fn disputed_facts(&self) -> std::collections::BTreeMap<Fact, Urgency> {
         self.shared.disputed_facts()
     }
 
@@ -339,6 +354,7 @@ impl Node {
         };
         // The first check run to finish after a configuration change may have begun before it, so another
         // run is requested.
+        state.refusal = state.refusal.filter(|_| !passed);
         let current = state.last_digest.replace(digest) == Some(digest);
         state.passed_with = (passed && current).then_some(digest);
         if !current {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Node;
 use crate::election::group::Group;
 use crate::protocol::comparison::CheckReport;
-use crate::protocol::response::{AcceptedStatus, Pace};
+use crate::protocol::response::Pace;
 use crate::protocol::types::Timestamp;
 
 /// How long the requests stay quick after their reason has ended.
@@ -31,6 +31,7 @@ impl Node {
 
     pub(super) fn update_pace(&mut self, now: Timestamp) {
         if self.shared.drill.is_some()
+            || self.shared.has_new_pool_dispute()
             || self.groups.iter().any(|group| self.is_unsettled(group, now))
         {
             self.quick_until = now + QUICK_PERIOD;
@@ -40,16 +41,12 @@ impl Node {
     /// Whether the group is moving, or a request for its site has just failed on any node.
     fn is_unsettled(&self, group: &Group, now: Timestamp) -> bool {
         let shared = &self.shared;
-        let fails_check =
-            |node| group.comparison_of(shared, node).checks.iter().any(may_have_failed);
+        let fails_check = |node| {
+            group.comparison_of(shared, node).checks.iter().any(CheckReport::may_have_failed)
+        };
 
         self.master(group, now).is_none_or(|master| !self.has_addresses(group, master))
             || group.standbys(shared, None).any(fails_check)
             || shared.probe_reports(group.id).any(|(_, report)| report.status().is_none())
     }
-}
-
-/// A reload also voids a check's passes, but keeps its status.
-fn may_have_failed(report: &CheckReport) -> bool {
-    report.passes.is_none() && !report.status.is_some_and(AcceptedStatus::is_success)
 }

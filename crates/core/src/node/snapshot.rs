@@ -89,6 +89,7 @@ impl Node {
             verdict,
             followed: self.lvs_sync_progress(now),
             delivered: self.lvs_delivery(),
+            loan: self.borrowing.as_ref().map(|borrowing| borrowing.state.clone()),
             drill: shared.drill.map(|(drill, _)| drill),
             pending: self.pending(),
             settled_voters: shared.members.settled_voters().cloned(),

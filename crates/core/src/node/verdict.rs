@@ -73,8 +73,8 @@ impl Node {
     /// The outage that requests for the site show, although `holder` is otherwise able to serve.
     fn site_outage(&self, group: &Group, holder: NodeId) -> Option<Outage> {
         // A failing check locates the fault, whereas the probe shows only its symptom.
-        let checks = group.comparison_of(&self.shared, holder).checks;
-        if checks.iter().any(|check| check.is_failing) {
+        let report = group.comparison_of(&self.shared, holder);
+        if report.diverted_pool.is_none() && report.checks.iter().any(|check| check.is_failing) {
             return Some(Outage::SiteFails { holder });
         }
 
@@ -137,7 +137,8 @@ impl Node {
         if self.shared.lvs_report(master, group.id).is_some_and(|it| it.is_down) {
             return Finding::Down(Outage::NotForwarding { holder: master });
         }
-        if group.comparison_of(&self.shared, master).failure.is_some() {
+        let report = group.comparison_of(&self.shared, master);
+        if report.failure.is_some() && report.diverted_pool.is_none() {
             return Finding::Down(Outage::ReturnsErrors { holder: master });
         }
 

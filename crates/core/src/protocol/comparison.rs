@@ -70,6 +70,13 @@ pub struct CheckReport {
     pub success_age: Option<Duration>,
 }
 
+impl CheckReport {
+    /// Whether the last run has not passed. A reload also voids a check's passes, but keeps its status.
+    pub(crate) fn may_have_failed(&self) -> bool {
+        self.passes.is_none() && !self.status.is_some_and(AcceptedStatus::is_success)
+    }
+}
+
 /// The last move that a comparative check caused, while it rules out another.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct ComparativeMove {
@@ -88,6 +95,8 @@ pub struct ComparisonReport {
     pub failure: Option<Arc<str>>,
     /// The group's facts that fail in the sender's tests, and pass in a peer's.
     pub lost_facts: Vec<Fact>,
+    /// The lost pool because of which the sender keeps the group, and a peer serves all of its new clients.
+    pub diverted_pool: Option<Arc<str>>,
     /// Whether such a check made the sender give the group to the current master, and its files are still the same.
     pub has_yielded: bool,
     /// Every node repeats this, so that a restarted master learns it again.

@@ -31,6 +31,15 @@ impl fmt::Display for Fact {
     }
 }
 
+/// When a fact on which the nodes disagree should be tested.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Urgency {
+    /// Every second.
+    Soon,
+    /// Immediately, because a diversion depends on the result, and then every second.
+    Now,
+}
+
 /// The clients that a fact concerns.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct FactScope {

@@ -1,6 +1,8 @@
-//! What a node knows about its host, and its peers need. No decision of the core depends on it.
+//! What a node knows about its host, and its peers need.
 
 use std::sync::Arc;
+
+use crate::protocol::types::Digest;
 
 /// The limit on [`HostFacts::persistence_cookies`].
 pub const MAX_PERSISTENCE_COOKIES: usize = 8;
@@ -17,4 +19,8 @@ pub struct HostFacts {
     pub has_private_configuration: bool,
     /// The systemd unit of a load balancer that was running, and has stopped.
     pub stopped_unit: Option<Arc<str>>,
+    /// The files that the load balancer has loaded, if the consistency check compares none.
+    pub loaded_files: Option<Digest>,
+    /// Whether `vipward wait` needs the peers to test this node's ports now.
+    pub awaits_port_tests: bool,
 }

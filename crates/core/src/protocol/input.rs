@@ -13,6 +13,7 @@ use crate::protocol::command::Switchover;
 use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::{CheckConfig, Config};
 use crate::protocol::discovered_inputs::DiscoveredInputs;
+use crate::protocol::diversion::{Bridging, LoanRequest};
 use crate::protocol::drill::DrillCommand;
 use crate::protocol::facts::{Fact, FactPlan};
 use crate::protocol::history::ChangeHistory;
@@ -332,6 +333,17 @@ pub enum Input {
     /// The configuration was reloaded. The caller has already rejected changes that a reload cannot make
     /// ([`crate::reload_refusals`]).
     Reload(Arc<Config>),
+    /// Replaces the result of a check's run, if a listener of the load balancer has refused the connection.
+    ConnectionRefused {
+        /// The check.
+        check: CheckId,
+        /// The listener's port.
+        port: u16,
+    },
+    /// The bridge has changed how it treats a group's new connections.
+    Bridging(GroupId, Bridging),
+    /// An operator asks for the new connections, or with `None` returns them.
+    Borrow(Option<LoanRequest>),
     /// The checks that the daemon supplies have changed. This is the new list of all checks.
     Checks(Vec<CheckConfig>),
     /// The machine is shutting down, so stopping the daemon causes a switchover regardless of [`crate::OnStop`].

@@ -13,6 +13,7 @@ use crate::protocol::check_failure::CheckFailure;
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::comparison::ComparisonReport;
 use crate::protocol::discovered_inputs::DiscoveredInputs;
+use crate::protocol::diversion::LoanReport;
 use crate::protocol::facts::FactReport;
 use crate::protocol::history::{ChangedSide, Revision};
 use crate::protocol::host_facts::HostFacts;
@@ -187,6 +188,8 @@ pub struct GroupBeat {
     pub failing_weight: u32,
     /// The state of the sender's comparative checks.
     pub comparison: ComparisonReport,
+    /// The sender's part in `vipward divert`.
+    pub loan: LoanReport,
     /// Whether the group has checks on the sender, and all are passing.
     pub passes_checks: bool,
     /// The last result of the sender's probe; `None` if it is unknown.

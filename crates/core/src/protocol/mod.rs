@@ -12,6 +12,7 @@ pub(crate) mod command;
 pub(crate) mod comparison;
 pub(crate) mod config;
 pub(crate) mod discovered_inputs;
+pub(crate) mod diversion;
 pub(crate) mod drill;
 pub(crate) mod event;
 pub(crate) mod facts;

@@ -43,6 +43,8 @@ pub enum Output {
     },
     /// Run every health check now, ahead of its interval.
     RunChecks,
+    /// A diversion has begun or changed, so the bridge should read the status now.
+    UpdateBridge,
     /// Prepare the tunnel of a `seamless` group for an imminent switchover, and report with `Input::Prepared`. The
     /// switchover waits only briefly for that input.
     Prepare {

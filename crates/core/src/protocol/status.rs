@@ -8,6 +8,7 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterStatus, WriteBudget};
 use crate::protocol::config::OnIsolation;
 use crate::protocol::discovered_inputs::InputState;
+use crate::protocol::diversion::{Diversion, LoanState};
 use crate::protocol::drill::Drill;
 use crate::protocol::event::{CheckState, OwnershipName, RoleName};
 use crate::protocol::history::ChangedSide;
@@ -86,6 +87,8 @@ pub struct Status {
     pub delivered: Option<LvsSyncProgress>,
     /// The drill in progress, if any.
     pub drill: Option<Drill>,
+    /// The progress of this node's `vipward divert`.
+    pub loan: Option<LoanState>,
     /// The newly added groups and addresses that are not in use yet. `groups` lists only those that are in use.
     pub pending: Vec<Pending>,
     /// The membership, if it matches the configuration and no change is in progress.
@@ -183,8 +186,10 @@ pub struct BridgeView {
     /// Whether this node is eligible, and therefore accepts forwarded connections. A failing check does not change that:
     /// the master stops forwarding when it learns of the failure, and could have served the connections until then.
     pub is_willing: bool,
-    /// Whether a configured fatal check fails, or a comparative check counts against this node.
-    pub is_failing: bool,
+    /// Why new connections should go to a peer, if they should.
+    pub diversion: Option<Diversion>,
+    /// Set while a lost pool diverts, and until the load balancer has recovered. Lists the pools that are still unreachable.
+    pub lost_pools: Option<Vec<Arc<str>>>,
     /// The established connections that should leave this node, if any.
     pub eviction: Option<EvictionScope>,
     /// Whether some workers of the load balancer hang, and the fatal checks show no other failure (rule: hung worker).
@@ -192,8 +197,6 @@ pub struct BridgeView {
     /// The reachable peers that are eligible and healthy. The most recently elected master comes first, and the others
     /// follow by rank.
     pub successors: Vec<NodeId>,
-    /// While a fatal check suspects a hang, the successors that would serve clients as well as this node normally does.
-    pub substitutes: Vec<NodeId>,
     /// The most recently elected master, if it is a peer that is not known to have failed. Its load balancer and its kernel
     /// may keep serving the VIPs while its daemon is down.
     pub serving_peer: Option<NodeId>,

@@ -40,11 +40,11 @@ impl Bench {
             is_owner: true,
             may_receive: true,
             is_willing: true,
-            is_failing: false,
+            diversion: None,
+            lost_pools: None,
             eviction: None,
             is_partly_hung: false,
             successors: vec![B, C],
-            substitutes: Vec::new(),
             serving_peer: None,
         };
         let status = GroupStatus { bridge, propagation_delay: PROPAGATION, ..master().group() };
@@ -111,7 +111,7 @@ fn holds(plan: &Plan) -> [Action; 2] {
 #[test]
 fn master_picks_exactly_one_standby_as_tunnel_target_for_new_connections() {
     let plan = Bench::settled().plan();
-    assert_eq!((plan.settled, plan.moving, plan.divert), (Renew, Remove, Remove));
+    assert_eq!((plan.settled, plan.moving, plan.diverted), (Renew, Remove, DivertedPorts::None));
     assert_eq!((next(&plan), holds(&plan)), ([Renew, Remove], [Leave, Leave]));
     // The master keeps the nftables elements that let every peer relay its replies to clients, because the VIP's
     // traffic may move to any peer if the master's daemon dies.
@@ -306,8 +306,13 @@ fn stale_report_of_zero_connections_does_not_end_drain() {
 fn load_balancer_is_in_crash_loop_if_checks_pass_but_clients_keep_being_tunnelled() {
     for is_failing in [false, true] {
         let mut bench = Bench::settled();
-        bench.status.bridge.is_failing = is_failing;
-        assert_eq!(bench.plan().divert, if is_failing { Renew } else { Remove });
+        let reason = if is_failing {
+            DiversionReason::FailingCheck
+        } else {
+            DiversionReason::ClosedListener
+        };
+        bench.status.bridge.diversion = Some(Diversion { reason, substitutes: vec![B, C] });
+        assert_eq!(bench.plan().diverted == DivertedPorts::All, is_failing);
         for _ in 0..3 {
             assert!(!bench.bridge.is_crash_loop(bench.now, GROUP));
             for _ in 0..2 {
@@ -396,22 +401,25 @@ fn drain_on_blocked_path_continues_only_if_its_packets_pass() {
 fn suspicion_diverts_only_to_a_substitute_and_is_no_crash_loop() {
     let mut bench = Bench::settled();
     for _ in 0..3 {
-        bench.status.bridge.substitutes = vec![C];
+        bench.status.bridge.diversion =
+            Some(Diversion { reason: DiversionReason::Stall, substitutes: vec![C] });
         let plan = bench.plan();
-        assert_eq!([plan.divert, plan.suspected, plan.peers[&C].next], [Renew; 3]);
+        assert_eq!(plan.diverted, DivertedPorts::All);
+        assert_eq!([plan.suspected, plan.peers[&C].next], [Renew; 2]);
 
         // The connection is counted after the stall has ended.
-        bench.status.bridge.substitutes.clear();
-        assert_eq!(bench.pass(1).divert, Remove);
+        bench.status.bridge.diversion = None;
+        assert_eq!(bench.pass(1).diverted, DivertedPorts::None);
         bench.bridge_connections(1);
         bench.pass(10);
         assert_eq!(bench.bridge.take_episode(bench.now, GROUP), Some(1));
     }
     assert!(!bench.bridge.is_crash_loop(bench.now, GROUP));
 
-    bench.status.bridge.substitutes = vec![C];
+    bench.status.bridge.diversion =
+        Some(Diversion { reason: DiversionReason::Stall, substitutes: vec![C] });
     bench.tunnels = vec![B];
-    assert_eq!(bench.pass(5).divert, Remove);
+    assert_eq!(bench.pass(5).diverted, DivertedPorts::None);
 }
 
 #[test]

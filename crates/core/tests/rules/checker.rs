@@ -423,6 +423,7 @@ impl Checker {
             Output::Probe { .. }
             | Output::Prepare { .. }
             | Output::RunChecks
+            | Output::UpdateBridge
             | Output::Permit { .. }
             | Output::Compare { .. }
             | Output::Pull { .. }

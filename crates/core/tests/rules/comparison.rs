@@ -70,7 +70,7 @@ impl Site {
     }
 
     fn sheds_clients(&self, node: NodeId) -> bool {
-        self.net.status(node).unwrap().bridge.is_failing
+        self.net.status(node).unwrap().bridge.diversion.is_some()
     }
 
     pub(crate) fn command(&mut self, input: Input) -> OperatorResult {
@@ -154,7 +154,10 @@ fn failures_within_two_seconds_and_recoveries_within_twenty_move_nothing() {
         {
             let mut site = Site { phase, ..base.clone() };
             site.run(38, |net, node, time| {
-                assert!(!net.status(A).unwrap().bridge.is_failing, "{outage:?}, phase {phase}");
+                assert!(
+                    net.status(A).unwrap().bridge.diversion.is_none(),
+                    "{outage:?}, phase {phase}"
+                );
                 fails_if(outage[node.index()].contains(&time))
             });
             assert_eq!(site.net.moves, [], "{outage:?}, phase {phase}");

@@ -304,7 +304,11 @@ fn blocked_weighted_failover_is_at_risk_on_every_node() {
 
 #[test]
 fn suspected_hang_diverts_clients_only_to_a_standby_that_serves_equally_well() {
-    let substitutes = |net: &Net| net.status(A).unwrap().bridge.substitutes;
+    let substitutes = |net: &Net| {
+        let diversion = net.status(A).unwrap().bridge.diversion;
+        let stall = diversion.filter(|diversion| diversion.reason == DiversionReason::Stall);
+        stall.map(|diversion| diversion.substitutes).unwrap_or_default()
+    };
     let report = |net: &mut Net, check, is_suspected: bool| {
         let suspicion = is_suspected.then_some(Suspicion::AllWorkers);
         net.input(A, Input::CheckSuspicion { check: CheckId(check), suspicion });

@@ -233,6 +233,7 @@ impl Rig {
             | Output::Probe { .. }
             | Output::Prepare { .. }
             | Output::RunChecks
+            | Output::UpdateBridge
             | Output::Permit { .. }
             | Output::Compare { .. }
             | Output::Pull { .. }
@@ -420,6 +421,7 @@ impl Rig {
                 probe: None,
                 failing_weight: 0,
                 comparison: Default::default(),
+                loan: Default::default(),
                 hold: beat.hold.filter(|_| group == WEB),
             }
         });

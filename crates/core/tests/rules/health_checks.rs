@@ -256,7 +256,8 @@ fn standby_with_failing_check_still_accepts_bridged_connections() {
 
     rig.input(result(false));
     let bridge = rig.group().bridge;
-    assert!(bridge.is_failing && bridge.is_willing);
+    assert_eq!(bridge.diversion.unwrap().reason, DiversionReason::FailingCheck);
+    assert!(bridge.is_willing);
 }
 
 #[test]

@@ -144,8 +144,17 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                     passes_checks: false,
                     probe: None,
                     failing_weight: if rng.b() { u32::MAX } else { 0 },
+                    loan: LoanReport {
+                        wanted: if rng.b() { DivertedPorts::All } else { DivertedPorts::None },
+                        grant: rng.hold().map(|hold| LoanGrant {
+                            holder: hold.node,
+                            ports: DivertedPorts::Challenge,
+                            is_in_effect: rng.b(),
+                        }),
+                    },
                     comparison: ComparisonReport {
                         failure: rng.b().then(|| "site".into()),
+                        diverted_pool: rng.b().then(|| "app".into()),
                         has_yielded: rng.b(),
                         last_move: rng.reference().map(|reference| ComparativeMove {
                             term: reference.version.term,

@@ -322,6 +322,7 @@ impl Net {
                 let input = Input::Prepared { group };
                 self.schedule(DELAY, Event::Input { to: id, incarnation, input });
             }
+            Output::UpdateBridge => {}
             Output::RunChecks => {
                 for check in (0..).map(CheckId).take(self.hosts[id.index()].config.checks.len()) {
                     self.schedule(DELAY, Event::Check { of: id, check });

@@ -13,6 +13,7 @@ pub(crate) fn votes(out: &[Output]) -> Vec<Vote> {
         | Output::Probe { .. }
         | Output::Prepare { .. }
         | Output::RunChecks
+        | Output::UpdateBridge
         | Output::Compare { .. }
         | Output::Pull { .. }
         | Output::Revoke { .. }

@@ -1,11 +1,11 @@
 //! An extra run of a seed, in which backends fail for all nodes and then only for one master, amid reloads and restarts
-//! (rule: comparative check).
+//! (rule: comparative check). In half of the runs, only a pool fails that the site's GET does not use (rule: lost fact).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_core::site::{ListenerFacts, Observation, Purpose, Reply, judge};
-use vipward_core::{AcceptedStatus, CheckEffect, CheckId, Input};
+use vipward_core::{AcceptedStatus, CheckEffect, CheckId, Fact, FactScope, GroupId, Input};
 
 use crate::clock::{MS, Nanos, SEC};
 use crate::consistency::CONFIGURATIONS;
@@ -28,6 +28,12 @@ struct Schedule {
     phases: [u64; MACHINES],
     /// The seconds between the releases that all load balancers load, if there are any.
     release_period: Option<u64>,
+    /// Whether a failure concerns only [`pool`], while the check passes.
+    loses_only_pool: bool,
+}
+
+fn pool() -> Fact {
+    Fact::Pool("api".into())
 }
 
 impl World {
@@ -61,11 +67,15 @@ impl World {
         self.await_service();
 
         self.period = Period::Backends;
+        let phases = std::array::from_fn(|_| rng.below(PHASES));
         let mut schedule =
-            Schedule { phases: std::array::from_fn(|_| rng.below(PHASES)), release_period: None };
+            Schedule { phases, release_period: None, loses_only_pool: rng.percent(50) };
+        (0..self.plan.voters()).for_each(|node| self.plan_pool(node));
         self.await_failbacks(&schedule);
 
-        schedule.release_period = self.hosts[0].config.scanned.then(|| rng.between(4, 20));
+        // A pool moves a group only between nodes with the same files, and so not amid releases.
+        let has_releases = self.hosts[0].config.scanned && !schedule.loses_only_pool;
+        schedule.release_period = has_releases.then(|| rng.between(4, 20));
         let has_shared_failure = rng.percent(50);
         if has_shared_failure {
             self.fail_shared_backend(&schedule, rng);
@@ -73,9 +83,18 @@ impl World {
         self.fail_one_master(&schedule, rng, if has_shared_failure { RECOVERY_PERIOD } else { 0 });
 
         schedule.release_period = None;
-        self.fail_next_master(&schedule, rng);
+        if !schedule.loses_only_pool {
+            self.fail_next_master(&schedule, rng);
+        }
         self.await_failbacks(&schedule);
         self.await_service();
+    }
+
+    /// Gives the node's daemon the pool to test.
+    fn plan_pool(&mut self, node: usize) {
+        let groups = (0..self.plan.groups() as u8).map(GroupId).collect();
+        let plan = [(pool(), FactScope { groups, is_local: false })];
+        self.local(node, self.hosts[node].incarnation, Input::Facts(Arc::new(plan.into())));
     }
 
     fn masters(&self) -> Vec<Option<usize>> {
@@ -101,6 +120,7 @@ impl World {
         if is_bystander {
             self.crash(node, false);
             self.boot(node);
+            self.plan_pool(node);
         }
         is_bystander
     }
@@ -138,6 +158,10 @@ impl World {
         if self.restart_bystander(rng) {
             self.run_checks(2 * SEC, schedule, |_, _| false);
             delay += self.plan.lease; // The voting delay.
+        }
+
+        if schedule.loses_only_pool {
+            delay += 2 * SEC + 3 * self.plan.heartbeat; // The peers test a pool only once they know of its failure.
         }
 
         let fails = |node, _| node == master;
@@ -194,7 +218,7 @@ impl World {
     fn run_checks(
         &mut self,
         duration: Nanos,
-        Schedule { phases, release_period }: &Schedule,
+        Schedule { phases, release_period, loses_only_pool }: &Schedule,
         fails: impl Fn(usize, Nanos) -> bool,
     ) {
         for tick in 0..duration.div_ceil(SEC) * PHASES {
@@ -205,7 +229,14 @@ impl World {
             }
 
             for node in (0..self.plan.voters()).filter(|node| phases[*node] == tick % PHASES) {
-                let has_failed = fails(node, tick * SEC / PHASES);
+                let is_lost = fails(node, tick * SEC / PHASES);
+                if *loses_only_pool {
+                    let (passed, took) = (Some(!is_lost), Duration::ZERO);
+                    let result = Input::FactResult { fact: pool(), passed, took };
+                    self.local(node, self.hosts[node].incarnation, result);
+                }
+
+                let has_failed = is_lost && !loses_only_pool;
                 self.hosts[node].failing_checks[COMPARATIVE] = has_failed;
 
                 let success = Reply::Accepted(AcceptedStatus { code: 200, is_listed: false });

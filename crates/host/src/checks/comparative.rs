@@ -85,7 +85,8 @@ impl SiteCheck {
 
                     let (check, took) = (reporter.id, clock::now().since(began));
                     pacing.is_slow = took > interval;
-                    reporter.send(Input::ComparativeResult { check, outcome, took }).await?;
+                    let refusal = reporter.refusal(&result).filter(|_| outcome == RunOutcome::Failed);
+                    reporter.send(refusal.unwrap_or(Input::ComparativeResult { check, outcome, took })).await?;
                 }
             }
         }

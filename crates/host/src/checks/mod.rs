@@ -131,6 +131,16 @@ impl CheckError {
         matches!(self, Self::Slow(_) | Self::Limited)
     }
 
+    /// Whether the target has refused the connection.
+    fn is_refusal(&self) -> bool {
+        match self {
+            Self::Io(error) | Self::Http(HttpError::Io(error)) => {
+                error.kind() == std::io::ErrorKind::ConnectionRefused
+            }
+            other => matches!(other, Self::NotListening),
+        }
+    }
+
     /// Whether the check's program cannot be started.
     fn is_unrunnable(&self) -> bool {
         matches!(self, Self::NotRun { .. })
@@ -360,7 +370,9 @@ async fn repeat(
         }
         reporter.describe_run(began, &verdict, excuse).await?;
 
-        let result = if check.effect == CheckEffect::Comparative {
+        let result = if let Some(refusal) = reporter.refusal(&verdict) {
+            refusal
+        } else if check.effect == CheckEffect::Comparative {
             let outcome = comparative::outcome(&check, &verdict, &description);
             Input::ComparativeResult { check: id, outcome, took }
         } else {

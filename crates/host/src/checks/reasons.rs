@@ -195,7 +195,7 @@ impl FailureReasons {
 
     /// Whether a local service has the port of `check`, or is known to be an HTTP listener.
     #[must_use]
-    pub fn belongs_to_site(&self, check: CheckId, service: SocketAddr) -> bool {
+    pub fn belongs_to_site(&self, check: Option<CheckId>, service: SocketAddr) -> bool {
         let balancer = self.balancer();
         let is_http = balancer.iter().flat_map(|balancer| &balancer.listeners).any(|listener| {
             listener.frontend.protocol == Protocol::Http
@@ -203,7 +203,8 @@ impl FailureReasons {
                 && listener.accepts(service.ip())
         });
 
-        is_http || self.last_run(check).is_some_and(|run| run.port == Some(service.port()))
+        let run = check.and_then(|check| self.last_run(check));
+        is_http || run.is_some_and(|run| run.port == Some(service.port()))
     }
 
     /// Describes the load balancer to the checks, which must not wait for its files themselves. `load` is its latest

@@ -4,6 +4,7 @@ use tokio::sync::mpsc;
 use vipward_config::Check;
 use vipward_core::{CheckId, Input, Timestamp};
 
+use super::balancer::{health_listener, loopback_target};
 use super::{CheckError, Excuse, FailureReasons, LastRun};
 
 /// The core has stopped, and accepts no more results.
@@ -81,6 +82,17 @@ impl Reporter {
             self.reported_reason = reason;
         }
         Ok(())
+    }
+
+    /// The input for a run whose connection a listener of the load balancer has refused.
+    pub(super) fn refusal(&self, result: &Result<(), CheckError>) -> Option<Input> {
+        result.as_ref().err().filter(|error| error.is_refusal())?;
+        let balancer = self.reasons.balancer()?;
+
+        let target = loopback_target(&self.check.kind);
+        let address = target.or_else(|| health_listener(&self.check, &balancer))?;
+        let is_listener = balancer.listeners_at(address).next().is_some();
+        is_listener.then_some(Input::ConnectionRefused { check: self.id, port: address.port() })
     }
 
     pub(super) async fn send(&self, input: Input) -> Result<(), Stopped> {

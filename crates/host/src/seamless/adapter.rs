@@ -174,7 +174,7 @@ impl<A: BridgeContext> Adapter<A> {
     fn time_to_next_update(&self) -> Duration {
         let diverts = |it: &GroupStatus| {
             it.seamless
-                && (it.bridge.is_failing || !it.bridge.substitutes.is_empty())
+                && it.bridge.diversion.is_some()
                 && it.bridge.may_receive
                 && !it.bridge.successors.is_empty()
         };
@@ -403,7 +403,7 @@ impl<A: BridgeContext> Adapter<A> {
         for group in &installed.layout.settings.groups {
             let Some(status) = self.groups.iter().find(|it| it.group == group.id) else { continue };
             let plan = self.bridge.plan(clock::now(), status, &group.peers, group.drain);
-            let next = add_plan(
+            let bridging = add_plan(
                 &mut changes,
                 &plan,
                 group,
@@ -411,7 +411,7 @@ impl<A: BridgeContext> Adapter<A> {
                 &self.reports,
                 &self.bridge,
             );
-            self.publisher.set_next(group.id, next);
+            self.publisher.set_bridging(group.id, self.daemon.with_coverage(group.id, bridging));
         }
 
         if self.written.as_ref() == Some(&changes) {

@@ -17,6 +17,7 @@ mod forwarding;
 mod handle;
 mod kernel;
 mod layout;
+mod lost_pool;
 mod path_probe;
 mod plans;
 mod publisher;
@@ -33,12 +34,14 @@ mod wire;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 pub use handle::{Handle, spawn};
+pub use lost_pool::LostServers;
 pub(crate) use routing::remove as remove_routing;
 pub(crate) use rules::TABLES;
 pub use status::{BridgeStatus, DrainProgress, GroupBridge};
-use vipward_core::{CheckId, GroupId, NodeId, Status};
+use vipward_core::{Bridging, CheckId, GroupId, NodeId, Status};
 
 use crate::Reset;
 
@@ -55,8 +58,12 @@ pub trait BridgeContext: Send + Sync + 'static {
         tunnel: Ipv4Addr,
         counts: bool,
     ) -> impl Future<Output = Option<Vec<u8>>> + Send;
-    /// Whether a local service is in the [scope](vipward_core::EvictionScope::Site) of a comparative check.
-    fn belongs_to_site(&self, check: CheckId, service: SocketAddr) -> bool;
+    /// Whether a local service is an HTTP listener, or has the port of a comparative check.
+    fn belongs_to_site(&self, check: Option<CheckId>, service: SocketAddr) -> bool;
+    /// Completes `bridging` with what is known about the load balancer's listeners.
+    fn with_coverage(&self, group: GroupId, bridging: Bridging) -> Bridging;
+    /// The servers of the pools with these names.
+    fn lost_servers(&self, pools: &[Arc<str>]) -> LostServers;
     /// The ports of the backends at whose connection limit the load balancer returns errors.
     fn limited_backend_ports(&self) -> BTreeSet<u16>;
     /// Counts new connections that a peer has accepted in this node's place.

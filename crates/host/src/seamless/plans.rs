@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use vipward_core::NodeId;
 use vipward_core::bridge::{Action, Bridge, ELEMENT_TIMEOUT, PathState, Plan, SETTLED_TIMEOUT};
+use vipward_core::{Bridging, CHALLENGE_PORT, DivertedPorts, NodeId};
 
 use super::elements::Changes;
 use super::layout::{Group, Layout};
 use super::rules;
 use super::wire::Report;
 
-/// Expands a group's plan to its addresses and ports, and returns the peer that gets new connections.
+/// Expands a group's plan to its addresses and ports, and returns what the changes will bridge.
 pub(super) fn add_plan(
     changes: &mut Changes,
     plan: &Plan,
@@ -20,7 +20,7 @@ pub(super) fn add_plan(
     layout: &Layout,
     reports: &BTreeMap<NodeId, Report>,
     bridge: &Bridge,
-) -> Option<NodeId> {
+) -> Bridging {
     let addresses: BTreeSet<_> = group.vips.iter().map(|vip| vip.local(layout.address)).collect();
     let mut add = |set: &str, action: Action, timeout: Duration| {
         addresses.iter().for_each(|address| changes.add(set, *address, action, timeout));
@@ -29,7 +29,7 @@ pub(super) fn add_plan(
     add("moving", plan.moving, ELEMENT_TIMEOUT);
     add("elsewhere", plan.elsewhere, ELEMENT_TIMEOUT);
     add("willing", plan.willing, ELEMENT_TIMEOUT);
-    add("divert", plan.divert, ELEMENT_TIMEOUT);
+    add("divert", Action::renew_if(plan.diverted == DivertedPorts::All), ELEMENT_TIMEOUT);
     add("suspected", plan.suspected, ELEMENT_TIMEOUT);
 
     let peers =
@@ -54,9 +54,14 @@ pub(super) fn add_plan(
             group.peers.iter().any(is_blocked) || group.peers.iter().all(lacks_service);
         let action = Action::renew_if(is_undrainable && layout.services.contains(&service));
         changes.add("undrainable", service, action, ELEMENT_TIMEOUT);
+
+        if service.port() == CHALLENGE_PORT {
+            let action = Action::renew_if(plan.diverted == DivertedPorts::Challenge);
+            changes.add("lent", service, action, ELEMENT_TIMEOUT);
+        }
     }
 
-    let mut next = None;
+    let (mut next, mut bridged) = (None, BTreeSet::new());
     for (peer, plan) in peers() {
         let report = reports.get(&peer.id).and_then(|it| it.groups.get(&group.name));
         for (vip, service) in group.services(layout.address) {
@@ -77,8 +82,16 @@ pub(super) fn add_plan(
             changes.add(&format!("next_{}", peer.key), service, action, ELEMENT_TIMEOUT);
             if action == Action::Renew && layout.services.contains(&service) {
                 next = Some(peer.id);
+                bridged.insert(service);
             }
         }
     }
-    next
+
+    let services = || group.services(layout.address).map(|(_, service)| service);
+    let is_bridged = |port: &u16| {
+        group.other_addresses.is_empty()
+            && services().all(|service| service.port() != *port || bridged.contains(&service))
+    };
+    let ports = services().map(|service| service.port()).filter(is_bridged).collect();
+    Bridging { to: next, ports, covers_all_clients: false, diverted: plan.diverted }
 }

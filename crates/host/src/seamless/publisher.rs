@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use vipward_core::bridge::{Bridge, PeerProblem};
-use vipward_core::{AlarmName, GroupId, GroupStatus, Input, NodeId, RoleName, Timestamp};
+use vipward_core::{AlarmName, Bridging, GroupId, GroupStatus, Input, NodeId, RoleName, Timestamp};
 use vipward_sys::clock;
 
 use super::kernel::Installed;
@@ -20,9 +20,11 @@ use super::status::{
 const ALARM_DELAY: Duration = Duration::from_secs(10);
 
 /// The use of one group's bridge.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Usage {
-    next: Option<NodeId>,
+    bridging: Bridging,
+    /// What the core knows about `bridging`.
+    reported: Bridging,
     connections: u64,
     serving: u32,
     last_used_at: Option<Timestamp>,
@@ -48,12 +50,12 @@ impl Publisher {
         usage.last_used_at = Some(clock::now());
     }
 
-    pub(super) fn set_next(&mut self, group: GroupId, next: Option<NodeId>) {
-        self.usage.entry(group).or_default().next = next;
+    pub(super) fn set_bridging(&mut self, group: GroupId, bridging: Bridging) {
+        self.usage.entry(group).or_default().bridging = bridging;
     }
 
     pub(super) fn has_next(&self, group: GroupId) -> bool {
-        self.usage.get(&group).is_some_and(|usage| usage.next.is_some())
+        self.usage.get(&group).is_some_and(|usage| usage.bridging.to.is_some())
     }
 
     pub(super) fn set_serving(&mut self, group: GroupId, connections: u32) {
@@ -73,11 +75,18 @@ impl Publisher {
         let (mut groups, mut crash_loops, mut faults) = (Vec::new(), Vec::new(), BTreeSet::new());
 
         for group in &settings.groups {
-            let usage = self.usage.get(&group.id).copied().unwrap_or_default();
-            let next = usage.next.filter(|_| problem.is_none()).and_then(|it| settings.peer(it));
+            let usage = self.usage.get(&group.id).cloned().unwrap_or_default();
+            let next =
+                usage.bridging.to.filter(|_| problem.is_none()).and_then(|it| settings.peer(it));
+            let view = statuses.iter().find(|it| it.group == group.id).map(|it| &it.bridge);
+            let diversion = view.and_then(|view| view.diversion.as_ref()).filter(|diversion| {
+                next.is_some_and(|peer| diversion.substitutes.contains(&peer.id))
+            });
+
             let mut status = GroupBridge {
                 group: group.name.clone(),
                 next: next.map(|peer| peer.name.clone()),
+                diversion: diversion.map(|diversion| diversion.reason.clone()),
                 connections: usage.connections,
                 serving: usage.serving,
                 last_used_at: usage.last_used_at,
@@ -86,9 +95,7 @@ impl Publisher {
             };
             faults.extend(problem.map(describe_fault));
 
-            let may_receive =
-                statuses.iter().any(|it| it.group == group.id && it.bridge.may_receive);
-            let consequence = if may_receive {
+            let consequence = if view.is_some_and(|view| view.may_receive) {
                 "new connections are not bridged"
             } else {
                 "after a move to this node, connections would not be bridged or drained"
@@ -121,12 +128,27 @@ impl Publisher {
         let faults = faults.iter().filter(|_| is_lasting);
         let faults = faults.map(|it| it.as_str().into());
         self.raise([faults.collect(), crash_loops]).await;
+        self.report_bridging(settings, problem.is_none()).await;
 
         let mut seamless = statuses.iter().filter(|it| it.seamless);
         let is_last_resort =
             !groups.is_empty() && seamless.all(|it| it.bridge.successors.is_empty());
         let draining = drains(now, settings, bridge, statuses);
         self.view.send_replace(BridgeStatus { groups, draining, is_last_resort });
+    }
+
+    /// Tells the core what the kernel now bridges.
+    async fn report_bridging(&mut self, settings: &Settings, is_installed: bool) {
+        for (group, usage) in &mut self.usage {
+            let works = is_installed && settings.groups.iter().any(|it| it.id == *group);
+            let bridging = if works { usage.bridging.clone() } else { Bridging::default() };
+
+            if bridging != usage.reported {
+                usage.reported = bridging.clone();
+                // The core may have stopped.
+                let _ = self.core.send(Input::Bridging(*group, bridging)).await;
+            }
+        }
     }
 
     async fn raise(&mut self, alarms: [Vec<Arc<str>>; 2]) {

@@ -28,7 +28,8 @@ pub(super) fn sets(layout: &Layout) -> impl Iterator<Item = (u8, RenewedSet)> {
     let set = |name: &str, timeout| RenewedSet { name: name.into(), timeout, has_ports: false };
     let of_services = |name: &str| RenewedSet { has_ports: true, ..set(name, ELEMENT_TIMEOUT) };
 
-    let mut sets = vec![set("settled", SETTLED_TIMEOUT), of_services("undrainable")];
+    let mut sets =
+        vec![set("settled", SETTLED_TIMEOUT), of_services("undrainable"), of_services("lent")];
     sets.extend(
         ["moving", "elsewhere", "willing", "divert", "suspected"]
             .map(|name| set(name, ELEMENT_TIMEOUT)),

@@ -14,11 +14,14 @@ use vipward_sys::sock_diag::{Connection, Listener, SockDiag, TcpState};
 
 use super::BridgeContext;
 use super::clients::{self, Services};
+use super::lost_pool::{Lost, LostPoolSampler};
 use crate::resets::{Reset, ResetReason, with_sockets};
 
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between samples while a check counts against this node.
 const FAILING_INTERVAL: Duration = Duration::from_millis(250);
+/// The same while a pool is lost.
+const LOST_POOL_INTERVAL: Duration = Duration::from_millis(100);
 /// Each sample is followed by a pause of this many times its duration, which limits the CPU time on a busy host.
 const PAUSE_FACTOR: u32 = 4;
 /// How long the master may take to apply its decision to stop forwarding.
@@ -35,9 +38,21 @@ pub(super) struct Job {
     pub(super) is_forwarded: bool,
     /// Set if clients should leave because of a check, while a different node serves new connections.
     pub(super) failing: Option<Failing>,
+    /// Set if a lost pool diverts new connections.
+    pub(super) lost: Option<Lost>,
     /// Whether only some workers hang.
     pub(super) is_partly_hung: bool,
     pub(super) ending: Option<Ending>,
+}
+
+impl Job {
+    fn interval(&self) -> Duration {
+        match (&self.lost, &self.failing) {
+            (Some(_), _) => LOST_POOL_INTERVAL,
+            (None, Some(_)) => FAILING_INTERVAL,
+            (None, None) => COUNT_INTERVAL,
+        }
+    }
 }
 
 /// The clients that a failing check concerns.
@@ -70,6 +85,7 @@ pub(super) struct Ending {
 struct Sampler {
     detector: HangDetector,
     eviction: Eviction,
+    lost_pool: LostPoolSampler,
     handled: Option<Ending>,
     count: u32,
     has_warned: bool,
@@ -84,8 +100,7 @@ pub(super) async fn run(
 
     loop {
         let current = jobs.borrow_and_update().clone();
-        let is_failing = current.values().any(|job| job.failing.is_some());
-        let interval = if is_failing { FAILING_INTERVAL } else { COUNT_INTERVAL };
+        let interval = current.values().map(Job::interval).min().unwrap_or(COUNT_INTERVAL);
         let started_at = clock::now();
 
         samplers.retain(|group, _| current.contains_key(group));
@@ -115,7 +130,7 @@ impl Sampler {
         let ending = job.ending.filter(|it| self.handled != Some(*it));
         self.handled = job.ending;
         let idle = Self { handled: self.handled, ..Self::default() };
-        if !job.is_forwarded && job.failing.is_none() && ending.is_none() {
+        if !job.is_forwarded && job.failing.is_none() && job.lost.is_none() && ending.is_none() {
             return idle;
         }
 
@@ -140,6 +155,11 @@ impl Sampler {
         ending: Option<Ending>,
         record: impl Fn(ResetReason, u32),
     ) -> io::Result<()> {
+        match &job.lost {
+            Some(lost) => record(ResetReason::LostPool, self.lost_pool.sample(sockets, lost)?),
+            None => self.lost_pool = LostPoolSampler::default(),
+        }
+
         let now = clock::now();
         let listeners = if job.failing.is_some() { sockets.listeners()? } else { Vec::new() };
         let ports: BTreeSet<u16> = listeners.iter().map(|it| it.local.port()).collect();
@@ -168,7 +188,11 @@ impl Sampler {
 
         // A load balancer without a listener is stopping gracefully, and one with a hung worker still serves the others' clients.
         clients.retain(|it| has_listener(it) && !job.is_partly_hung);
-        let evicted = self.eviction.observe(&samples(&clients), &samples(&outgoing));
+        let mut evicted = self.eviction.observe(&samples(&clients), &samples(&outgoing));
+        // While a pool is lost, only the clients with an unusually large error page are left.
+        if job.lost.as_ref().is_some_and(|lost| lost.servers.shows_streams) {
+            evicted.retain(|id| self.lost_pool.answers.has_own_answer(*id));
+        }
         record(ResetReason::CheckFailed, reset(sockets, &clients, evicted)?);
         Ok(())
     }
@@ -184,12 +208,16 @@ fn accept_queues(listeners: &[Listener], services: &Services) -> Vec<(u64, u32)>
     of_users.map(|it| (it.cookie, it.queued)).collect()
 }
 
-fn reset(sockets: &mut SockDiag, clients: &[Connection], cookies: Vec<u64>) -> io::Result<u32> {
+pub(super) fn reset(
+    sockets: &mut SockDiag,
+    clients: &[Connection],
+    cookies: Vec<u64>,
+) -> io::Result<u32> {
     let cookies = BTreeSet::from_iter(cookies);
     clients::reset(sockets, clients.iter().filter(|it| cookies.contains(&it.cookie)))
 }
 
-fn samples(connections: &[Connection]) -> Vec<ConnectionSample> {
+pub(super) fn samples(connections: &[Connection]) -> Vec<ConnectionSample> {
     connections.iter().map(describe).collect()
 }
 
@@ -202,6 +230,8 @@ fn describe(connection: &Connection) -> ConnectionSample {
         undelivered: connection.unacknowledged,
         read: connection.read,
         written: connection.written,
+        packets_in: connection.packets_in,
+        packets_out: connection.packets_out,
         received_ago: connection.received_ago,
         sent_ago: connection.sent_ago,
     }

@@ -13,6 +13,7 @@ use vipward_sys::clock;
 
 use super::clients::{self, Services};
 use super::layout::{Group, Layout, Settings};
+use super::lost_pool::Lost;
 use super::sampler::{self, Counts, Ending, Failing, Job, Jobs};
 use super::wire::Report;
 use super::{BridgeContext, coverage};
@@ -108,9 +109,14 @@ impl<A: BridgeContext> Served<A> {
             let has_vip_clients = |peer| forwards(peer) || status.bridge.may_receive;
             let is_replaced = status.bridge.serving_peer.is_some_and(has_vip_clients);
 
-            let eviction = status.bridge.eviction.filter(|_| is_replaced || is_bridging(group.id));
+            let can_leave = is_replaced || is_bridging(group.id);
+            let eviction = status.bridge.eviction.filter(|_| can_leave);
+            let is_fatal = eviction == Some(EvictionScope::AllPorts);
+            let lost_pools = status.bridge.lost_pools.as_ref().filter(|_| can_leave && !is_fatal);
+
             let services = Services::of(group, layout.address);
             let job = Job {
+                lost: lost_pools.map(|pools| self.lost(pools, services.clone())),
                 failing: eviction.map(|scope| self.in_scope(scope, services.clone())),
                 services,
                 is_forwarded: status.master.is_some_and(forwards),
@@ -128,8 +134,13 @@ impl<A: BridgeContext> Served<A> {
             return Failing { services, limited_backend_ports: BTreeSet::new() };
         };
 
-        services.retain(|service| self.daemon.belongs_to_site(check, *service));
+        services.retain(|service| self.daemon.belongs_to_site(Some(check), *service));
         Failing { services, limited_backend_ports: self.daemon.limited_backend_ports() }
+    }
+
+    fn lost(&self, pools: &[Arc<str>], mut services: Services) -> Lost {
+        services.retain(|service| self.daemon.belongs_to_site(None, *service));
+        Lost { services, servers: self.daemon.lost_servers(pools) }
     }
 
     /// Resets the forwarded connections that `new` no longer covers, while the resets can still reach the clients.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vipward_config::DEFAULT_PORTS;
-use vipward_core::Timestamp;
 use vipward_core::bridge::{Blockage, Bridge, PeerProblem};
+use vipward_core::{DiversionReason, Timestamp};
 use vipward_sys::netlink::BRIDGE_TUNNEL;
 
 use super::coverage::Exclusion;
@@ -30,6 +30,8 @@ pub struct GroupBridge {
     pub group: String,
     /// The peer that gets the new connections for which this node has no listener.
     pub next: Option<String>,
+    /// Why that peer currently gets the new connections, if it does.
+    pub diversion: Option<DiversionReason>,
     /// The new connections that peers have accepted in this node's place since the daemon started.
     pub connections: u64,
     /// The open connections that this node serves for the master.

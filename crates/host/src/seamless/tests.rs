@@ -250,7 +250,7 @@ fn a_port_is_not_drained_if_the_peer_reports_that_it_does_not_bridge_it() {
         moving: Action::Leave,
         elsewhere: Action::Leave,
         willing: Action::Leave,
-        divert: Action::Leave,
+        diverted: vipward_core::DivertedPorts::None,
         suspected: Action::Leave,
         peers: BTreeMap::new(),
     };

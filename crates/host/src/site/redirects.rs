@@ -4,13 +4,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use vipward_core::site::Reply;
-use vipward_discovery::{Balancer, Listener, Protocol, Route};
-use vipward_sys::http::{HttpClient, HttpOptions, HttpTarget, ProxyProtocol, Trust};
+use vipward_discovery::{Balancer, Listener, Protocol, Proxy, Route};
+use vipward_sys::http::{
+    HeaderName, HeaderValue, HttpClient, HttpOptions, HttpTarget, ProxyProtocol, Trust,
+};
 
 use super::request::{RequestError, Response, send};
 
 /// More redirects than this count as a loop.
 const MAX_REDIRECTS: usize = 10;
+const FORWARDED_PROTOCOL: HeaderName = HeaderName::from_static("x-forwarded-proto");
+/// The default status of nginx's limits.
+const SERVICE_UNAVAILABLE: u16 = 503;
 
 /// Sends the request of `client`, which connects to the local address `ip`, and follows its redirects.
 pub(super) async fn send_and_follow(
@@ -30,7 +35,14 @@ pub(super) async fn send_and_follow(
 
         let next = send(&client, limit).await;
         // The destination may require something that only real clients have, such as a certificate.
-        if matches!(next.reply(), Reply::Closed | Reply::Broken) {
+        // A login page often has its own limit, which other clients can use up.
+        let is_limited = next.reply().status() == Some(SERVICE_UNAVAILABLE)
+            && balancer.listeners.iter().any(|listener| {
+                listener.address.port() == client.target().port()
+                    && listener.frontend.counts_requests
+            })
+            && balancer.proxy == Proxy::Nginx;
+        if is_limited || matches!(next.reply(), Reply::Closed | Reply::Broken) {
             return response;
         }
         response = Response { took: response.took.max(next.took), is_redirected: true, ..next };
@@ -62,10 +74,17 @@ fn destination(
         is_receiver(listener, &location, is_same_host).then_some((listener, address))
     })?;
 
+    // A site behind a CDN may redirect until the CDN reports that its client uses HTTPS.
+    let mut headers = if is_same_host { request.options().headers.clone() } else { Vec::new() };
+    if balancer.reads_forwarded_protocol && location.is_https() {
+        headers.retain(|(name, _)| *name != FORWARDED_PROTOCOL);
+        headers.push((FORWARDED_PROTOCOL, HeaderValue::from_static("https")));
+    }
+
     // The request's expectations describe its own URL. The destination fails only with a server error.
     let options = HttpOptions {
         host: Some(location.host_header().clone()),
-        headers: if is_same_host { request.options().headers.clone() } else { Vec::new() },
+        headers,
         trust: Trust::Any,
         proxy_protocol: listener.frontend.proxy_protocol.then_some(ProxyProtocol::V1),
         status: (200..500).collect(),

@@ -23,6 +23,7 @@ pub use cookies::CookieJar;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, CONTENT_TYPE, COOKIE, HOST, LOCATION, USER_AGENT};
+pub use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 pub use pool::{Gate, Pool};

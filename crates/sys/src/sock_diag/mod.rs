@@ -68,6 +68,10 @@ pub struct Connection {
     pub read: u64,
     /// The total number of bytes that the process has written.
     pub written: u64,
+    /// The total number of packets with data that have arrived.
+    pub packets_in: u32,
+    /// The total number of packets with data that have been sent.
+    pub packets_out: u32,
     /// The time since data last arrived.
     pub received_ago: Duration,
     /// The time since data was last sent.

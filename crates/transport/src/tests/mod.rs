@@ -203,6 +203,7 @@ fn heartbeat(send: u64) -> Request {
             probe: None,
             failing_weight: 0,
             comparison: Default::default(),
+            loan: Default::default(),
             hold: None,
         }],
         withdrawals: Vec::new(),

@@ -140,6 +140,18 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
             has_arbiter_vote: more.2[2],
             failing_weight: u32::from(more.2[1]) * 50,
             comparison: comparison(more.2[1]),
+            loan: vipward_core::LoanReport {
+                wanted: if holds {
+                    vipward_core::DivertedPorts::All
+                } else {
+                    vipward_core::DivertedPorts::None
+                },
+                grant: healthy.then_some(vipward_core::LoanGrant {
+                    holder: NodeId(0),
+                    ports: vipward_core::DivertedPorts::Challenge,
+                    is_in_effect: holds,
+                }),
+            },
             passes_checks: more.2[0],
             probe: more.2[2].then(|| vipward_core::ProbeReport {
                 outcome: match healthy {
@@ -202,6 +214,7 @@ fn comparison(is_full: bool) -> vipward_core::ComparisonReport {
         }],
         failure: Some("site (status 502)".into()),
         lost_facts: vec![vipward_core::Fact::Pool("app".into())],
+        diverted_pool: Some("application".into()),
         has_yielded: true,
         last_move: Some(ComparativeMove { term: Term(7), pause_left }),
     };
@@ -285,6 +298,8 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     }),
                     host_facts: vipward_core::HostFacts {
                         may_limit_probes: preflight_reason.is_some(),
+                        loaded_files: preflight_reason.as_ref().map(|_| shared),
+                        awaits_port_tests: preflight_ok,
                         has_private_configuration: preflight_reason.is_none(),
                         persistence_cookies: Vec::from_iter(
                             preflight_reason.as_ref().map(|_| "route".into()),

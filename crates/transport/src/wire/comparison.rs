@@ -20,6 +20,8 @@ pub(super) struct WireComparison {
     failure: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lost_facts: Vec<WireFact>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diverted_pool: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_yielded: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,6 +72,7 @@ impl WireComparison {
             checks: checks.collect(),
             failure: report.failure.as_deref().map(str::to_owned),
             lost_facts: report.lost_facts.iter().map(WireFact::encode).collect(),
+            diverted_pool: report.diverted_pool.as_deref().map(str::to_owned),
             has_yielded: report.has_yielded,
             last_move: report
                 .last_move
@@ -100,6 +103,7 @@ impl WireComparison {
             checks: checks.collect(),
             failure: self.failure.as_deref().map(sanitize_text),
             lost_facts: facts::decode(&self.lost_facts).map(|report| report.fact).collect(),
+            diverted_pool: self.diverted_pool.as_deref().map(sanitize_text),
             has_yielded: self.has_yielded,
             last_move: last_move.transpose()?,
         })

@@ -17,6 +17,7 @@ use super::comparison::WireComparison;
 use super::consistency::{WireAdmission, WireInputs, WireReference};
 use super::election::WireWithdrawal;
 use super::facts::{self, WireFact};
+use super::loan::WireLoan;
 use super::site::{WireCertificateFiles, WireProbe};
 use super::{
     FromPeer, Names, WireError, WireStanding, bounds, digest, handshakes, micros, parse, priority,
@@ -91,6 +92,12 @@ pub(super) struct WireHeartbeat<'a> {
     /// The names of the cookies that pin a client of the sender's load balancer to one server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     persistence_cookies: Vec<String>,
+    /// The files that the sender's load balancer has loaded, if its consistency check compares none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loaded_files: Option<String>,
+    /// Whether the receiver should test the sender's ports now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    awaits_port_tests: bool,
     /// Whether some users cannot read the sender's `vipward.toml`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_private_configuration: bool,
@@ -236,6 +243,8 @@ struct WireGroup<'a> {
     failing_weight: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     comparison: Option<WireComparison>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loan: Option<WireLoan>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     passes_checks: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -382,6 +391,8 @@ impl<'a> WireHeartbeat<'a> {
             facts: beat.facts.iter().map(WireFact::encode_report).collect(),
             certificate_files: beat.certificate_files.as_ref().map(WireCertificateFiles::encode),
             may_limit_probes: beat.host_facts.may_limit_probes,
+            loaded_files: beat.host_facts.loaded_files.map(|digest| digest.to_string()),
+            awaits_port_tests: beat.host_facts.awaits_port_tests,
             has_private_configuration: beat.host_facts.has_private_configuration,
             persistence_cookies: beat
                 .host_facts
@@ -453,6 +464,8 @@ impl<'a> WireHeartbeat<'a> {
             certificate_files: self.certificate_files.map(WireCertificateFiles::decode),
             host_facts: HostFacts {
                 may_limit_probes: self.may_limit_probes,
+                loaded_files: self.loaded_files.as_deref().map(digest).transpose()?,
+                awaits_port_tests: self.awaits_port_tests,
                 has_private_configuration: self.has_private_configuration,
                 persistence_cookies: self
                     .persistence_cookies
@@ -515,6 +528,7 @@ impl<'a> WireGroup<'a> {
             has_arbiter_vote: beat.has_arbiter_vote,
             failing_weight: Some(beat.failing_weight).filter(|it| *it > 0),
             comparison: WireComparison::encode(&beat.comparison),
+            loan: WireLoan::encode(beat.loan, names)?,
             passes_checks: beat.passes_checks,
             probe: beat.probe.as_ref().map(WireProbe::encode),
             hold: beat.hold.map(|hold| WireReservation::encode(hold, names)).transpose()?,
@@ -540,6 +554,7 @@ impl<'a> WireGroup<'a> {
             has_arbiter_vote: self.has_arbiter_vote,
             failing_weight: self.failing_weight.unwrap_or_default(),
             comparison: self.comparison.unwrap_or_default().decode()?,
+            loan: self.loan.unwrap_or_default().decode(names),
             passes_checks: self.passes_checks,
             probe: self.probe.and_then(WireProbe::decode),
             hold: self.hold.map(|hold| hold.decode(names)).transpose()?.flatten(),

@@ -21,6 +21,7 @@ mod fuzz;
 mod handshakes;
 mod heartbeat;
 mod heartbeat_answer;
+mod loan;
 mod operator;
 mod query;
 mod site;

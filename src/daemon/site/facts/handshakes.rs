@@ -12,10 +12,12 @@ use vipward_discovery::Pool;
 use vipward_host::site::is_local_error;
 use vipward_sys::socket::knock;
 
+use super::traffic::Traffic;
+
 /// The limit on a node's handshakes per second.
 pub(super) const MAX_RATE: u32 = 20;
 /// A handshake fails if its first SYN is lost.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(900);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the first server may take before the others are tried too.
 const HEAD_START: Duration = Duration::from_millis(100);
 
@@ -24,6 +26,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 pub(super) struct Handshakes {
     /// When the next handshake may begin.
     next: Arc<Mutex<Instant>>,
+    traffic: Arc<Traffic>,
 }
 
 /// The result of testing a pool.
@@ -36,7 +39,17 @@ pub(super) enum Reachability {
 
 impl Handshakes {
     pub(super) fn new() -> Self {
-        Self { next: Arc::new(Mutex::new(Instant::now())) }
+        Self { next: Arc::new(Mutex::new(Instant::now())), traffic: Arc::default() }
+    }
+
+    /// Like [`Self::test`], but a server that is still sending data is not lost. Its accept queue may merely be full.
+    pub(super) async fn test_backends(&self, pool: &Pool) -> Reachability {
+        match self.test(pool).await {
+            Reachability::Unreachable if self.traffic.is_sending(&pool.servers).await => {
+                Reachability::Unknown
+            }
+            result => result,
+        }
     }
 
     /// Tries the servers until one responds, beginning with the first.
@@ -76,7 +89,8 @@ impl Handshakes {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::{TcpListener, TcpStream};
     use vipward_test_support::reserve_port;
 
     use super::Reachability::{Reached, Unknown, Unreachable};
@@ -93,9 +107,31 @@ mod tests {
             (vec![closed], false, Unreachable),
             (vec![closed], true, Unknown),
         ] {
-            let pool = Pool { servers, has_untestable_server };
+            let pool = Pool { servers, has_untestable_server, ..Pool::default() };
             assert_eq!(Handshakes::new().test(&pool).await, expected, "{pool:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_accepts_nothing_is_lost_only_once_it_stops_sending() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let pool = Pool { servers: vec![listener.local_addr().unwrap()], ..Pool::default() };
+        let _client = TcpStream::connect(pool.servers[0]).await.unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        drop(listener);
+
+        let handshakes = Handshakes::new();
+        let sending = async {
+            while stream.write_all(b"event").await.is_ok() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = sending => unreachable!(),
+            result = handshakes.test_backends(&pool) => assert_eq!(result, Unknown),
+        }
+        assert_eq!(handshakes.test_backends(&pool).await, Unreachable);
     }
 
     #[tokio::test]

@@ -7,8 +7,9 @@
 mod handshakes;
 mod plan;
 mod schedule;
+mod traffic;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::Config;
-use vipward_core::{Fact, Input, Timestamp};
-use vipward_discovery::Balancer;
+use vipward_core::{Fact, Input, Timestamp, Urgency};
+use vipward_discovery::{Balancer, Pool};
 use vipward_manifest::Load;
 use vipward_sys::clock;
 
@@ -38,10 +39,13 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time in which the nodes confirm a difference, apart from the heartbeats that this takes.
 const CONFIRMATION_PERIOD: Duration = Duration::from_secs(7);
 const CONFIRMATION_HEARTBEATS: u32 = 3;
+/// The time in which a peer finds that a port of this node drops its packets.
+const PEER_TEST_PERIOD: Duration = Duration::from_millis(700);
 
 /// Lets `vipward wait` request new results, and publishes the description from which the facts are derived.
-#[derive(Default)]
 pub(crate) struct FactProgress {
+    /// The facts on which the nodes disagree, according to the core.
+    disputed: watch::Receiver<BTreeMap<Fact, Urgency>>,
     pub(super) loaded: watch::Sender<Option<Loaded>>,
     /// The time of the latest request.
     requested: watch::Sender<Timestamp>,
@@ -59,10 +63,32 @@ struct Summary {
     broken_pools: Vec<String>,
     /// The server names that the last reload has added.
     added_names: BTreeSet<String>,
+    removed_ports: BTreeSet<String>,
+    /// Whether the nodes test each other's ports.
+    has_ports: bool,
     latest_failure: Option<Timestamp>,
 }
 
 impl FactProgress {
+    pub(crate) fn new(disputed: watch::Receiver<BTreeMap<Fact, Urgency>>) -> Self {
+        Self {
+            disputed,
+            loaded: watch::Sender::default(),
+            requested: watch::Sender::default(),
+            summary: watch::Sender::default(),
+        }
+    }
+
+    /// The time of the latest request of `vipward wait`.
+    pub(crate) fn requests(&self) -> watch::Receiver<Timestamp> {
+        self.requested.subscribe()
+    }
+
+    /// The load balancer as it was described after its last reload.
+    pub(crate) fn loaded_balancer(&self) -> Option<Arc<Balancer>> {
+        self.loaded.borrow().as_ref().map(|loaded| Arc::clone(&loaded.balancer))
+    }
+
     /// Tests every fact again, and waits until a difference would show in the status. Also returns the added server names.
     pub(crate) async fn findings(&self, config: &Config) -> (Vec<CheckFinding>, BTreeSet<String>) {
         let asked = clock::now();
@@ -72,14 +98,24 @@ impl FactProgress {
         let _ = timeout(REFRESH_TIMEOUT, summaries.wait_for(is_complete)).await;
 
         let summary = self.summary.borrow().clone();
-        let mut findings = Vec::new();
+        let exchange = config.timing.heartbeat_interval() * CONFIRMATION_HEARTBEATS;
+        if summary.has_ports {
+            sleep((asked + PEER_TEST_PERIOD + exchange).left(clock::now())).await;
+        }
+        let is_port = |fact: &Fact| matches!(fact, Fact::Port { .. });
+        let peer_failure = self.disputed.borrow().keys().any(is_port).then(clock::now);
+
+        let mut findings = Vec::from_iter(file_list(summary.removed_ports.iter()).map(|ports| {
+            let message =
+                format!("since the last reload, this node no longer serves the port {ports}");
+            CheckFinding { severity: FindingSeverity::Warning, message }
+        }));
         if let Some(pools) = file_list(summary.broken_pools.iter()) {
             let message = format!(
                 "the last reload has added or changed the pool {pools}, but none of its servers is reachable"
             );
             findings.push(CheckFinding { severity: FindingSeverity::Error, message });
-        } else if let Some(failure) = summary.latest_failure {
-            let exchange = config.timing.heartbeat_interval() * CONFIRMATION_HEARTBEATS;
+        } else if let Some(failure) = summary.latest_failure.max(peer_failure) {
             sleep((failure + CONFIRMATION_PERIOD + exchange).left(clock::now())).await;
         }
 
@@ -107,6 +143,7 @@ struct Changes {
     at: Timestamp,
     pools: BTreeSet<Fact>,
     names: BTreeSet<String>,
+    removed_ports: BTreeSet<u16>,
 }
 
 /// The task that runs the tests.
@@ -143,6 +180,7 @@ impl FactWatch {
 
     pub(crate) async fn run(mut self) {
         let mut requests = self.handler.facts.requested.subscribe();
+        let mut disputed = self.handler.facts.disputed.clone();
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -152,11 +190,19 @@ impl FactWatch {
                     let requested = *requests.borrow_and_update();
                     self.follow_reload().await;
                     self.requested = requested;
-                    self.start_tests().await;
+                    self.start_tests();
                 }
                 Ok(()) = requests.changed() => ticks.reset_immediately(),
+                Ok(()) = disputed.changed() => {
+                    let disputed = disputed.borrow_and_update();
+                    let urgent = disputed.iter().filter(|(_, urgency)| **urgency == Urgency::Now);
+                    self.schedule.hurry(urgent.map(|(fact, _)| fact).collect());
+                }
                 Some(Ok((fact, began, result))) = self.running.join_next() => self.report(fact, began, result).await,
             }
+
+            let hurried = self.schedule.start_hurried();
+            self.spawn(hurried);
 
             if self.handler.facts.summary.receiver_count() > 0 {
                 self.handler.facts.summary.send_replace(self.summary());
@@ -223,23 +269,35 @@ impl FactWatch {
         });
         self.changes.pools.extend(changed.map(|(fact, _)| fact.clone()));
         self.changes.names.extend(new.names.difference(&self.plan.names).cloned());
+        self.changes.removed_ports.extend(&self.plan.ports);
+        self.changes.removed_ports.retain(|port| !new.ports.contains(port));
     }
 
-    async fn start_tests(&mut self) {
+    fn start_tests(&mut self) {
         if self.plan.tests.is_empty() {
             return;
         }
 
-        let mut wanted = self.handler.disputed_facts().await;
+        let mut wanted = BTreeSet::from_iter(self.handler.facts.disputed.borrow().keys().cloned());
         let pending = self.schedule.untested_since(self.requested);
         wanted.extend(pending.filter(|fact| self.changes.pools.contains(fact)).cloned());
 
         let places =
             usize::try_from(MAX_RATE).unwrap_or_default().saturating_sub(self.running.len());
-        let now = clock::now();
-        for (fact, pool) in self.schedule.start(now, &wanted, self.requested, places) {
-            let handshakes = self.handshakes.clone();
-            self.running.spawn(async move { (fact, now, handshakes.test(&pool).await) });
+        let due = self.schedule.start(clock::now(), &wanted, self.requested, places);
+        self.spawn(due);
+    }
+
+    fn spawn(&mut self, tests: Vec<(Fact, Pool)>) {
+        for (fact, pool) in tests {
+            let (now, handshakes) = (clock::now(), self.handshakes.clone());
+            self.running.spawn(async move {
+                let result = match fact {
+                    Fact::Pool(_) => handshakes.test_backends(&pool).await,
+                    Fact::Port { .. } => handshakes.test(&pool).await,
+                };
+                (fact, now, result)
+            });
         }
     }
 
@@ -266,6 +324,8 @@ impl FactWatch {
             untestable: self.plan.untestable.len(),
             broken_pools: broken_pools.collect(),
             added_names: self.changes.names.clone(),
+            removed_ports: self.changes.removed_ports.iter().map(u16::to_string).collect(),
+            has_ports: self.plan.tests.keys().any(|fact| matches!(fact, Fact::Port { .. })),
             latest_failure: self.schedule.failing().map(|(_, since)| since).max(),
         }
     }

@@ -32,6 +32,8 @@ pub(super) struct Plan {
     pub(super) untestable: BTreeSet<Fact>,
     /// The server names of the clients' listeners.
     pub(super) names: BTreeSet<String>,
+    /// The ports of the clients' listeners.
+    pub(super) ports: BTreeSet<u16>,
 }
 
 impl Plan {
@@ -50,7 +52,8 @@ impl Plan {
             let listeners = client_listeners(balancer, &destinations(config, group, me));
             plan.add_ports(config, me, (id, group), &listeners);
 
-            for Listener { frontend, .. } in listeners {
+            for Listener { frontend, address } in listeners {
+                plan.ports.insert(address.port());
                 plan.names.extend(frontend.sites.iter().map(|site| site.name.clone()));
                 for name in &frontend.pools {
                     // A container resolves addresses in its own network.

@@ -19,6 +19,8 @@ const FAILURE_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct Schedule {
     entries: BTreeMap<Fact, Entry>,
+    /// The facts that the core last wanted to have tested immediately, each with whether that test is still to begin.
+    hurried: BTreeMap<Fact, bool>,
 }
 
 struct Entry {
@@ -54,7 +56,27 @@ impl Schedule {
         };
         Self {
             entries: plan.tests.iter().map(|(fact, test)| (fact.clone(), entry(test))).collect(),
+            hurried: BTreeMap::new(),
         }
+    }
+
+    /// Makes a test due now for each of `facts` that the previous call did not name.
+    pub(super) fn hurry(&mut self, facts: BTreeSet<&Fact>) {
+        self.hurried.retain(|fact, _| facts.contains(fact));
+        for fact in facts {
+            self.hurried.entry(fact.clone()).or_insert(true);
+        }
+    }
+
+    /// Marks the hurried facts as running, and returns them. A test that is already running began too early, and is repeated.
+    pub(super) fn start_hurried(&mut self) -> Vec<(Fact, Pool)> {
+        let due = self.hurried.iter_mut().filter(|(_, is_due)| **is_due);
+        let started = due.filter_map(|(fact, is_due)| {
+            let entry = self.entries.get_mut(fact).filter(|entry| !entry.is_running)?;
+            (entry.is_running, *is_due) = (true, false);
+            Some((fact.clone(), entry.test.pool.clone()))
+        });
+        started.collect()
     }
 
     /// Marks up to `limit` facts as running, and returns them. The `wanted` facts come first, but get at most half of the

@@ -1,10 +1,10 @@
 //! Derives the requests that could test a group's site, and sends the trials that the core asks for.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use vipward_config::{Check, CheckKind, Config, VipProbe};
+use vipward_config::{Check, CheckKind, Config, Group, VipProbe};
 use vipward_core::site::{
     Candidate, Judgement, Purpose, SupplyStep, TrialResult, next_supply_step,
 };
@@ -61,12 +61,8 @@ impl Page<'_> {
 }
 
 /// The pages that need a backend, in order of preference. The order depends only on the load balancer's configuration.
-fn pages<'a>(
-    config: &Config,
-    me: NodeId,
-    balancer: &'a Balancer,
-    addresses: &[IpAddr],
-) -> Vec<Page<'a>> {
+fn pages<'a>(config: &Config, me: NodeId, balancer: &'a Balancer, group: &Group) -> Vec<Page<'a>> {
+    let addresses = destinations(config, group, me);
     let own_names = own_host_names(config, me);
     let is_ignored =
         |kind: &str, name: &str| config.ignored_facts.contains(&format!("{kind}:{name}"));
@@ -101,9 +97,14 @@ fn pages<'a>(
         }
     }
 
-    pages.sort_by_key(|Page { listener, route, .. }| {
+    // The probe names the site whose failure is an outage.
+    let probed = group.probe.as_ref().map(|probe| probe.target.host_header().host());
+    pages.sort_by_key(|Page { listener, site, route }| {
+        let is_probed =
+            site.zip(probed).is_some_and(|(site, host)| site.name.eq_ignore_ascii_case(host));
+        let is_default = site.is_none_or(|site| site.routes == listener.frontend.default_routes);
         let port = listener.address.port();
-        (!PUBLIC_PORTS.contains(&port), !route.tolerates_get(), port)
+        (!is_probed, !PUBLIC_PORTS.contains(&port), !route.tolerates_get(), port, !is_default)
     });
     pages
 }
@@ -144,9 +145,8 @@ impl Requests {
             .filter(|(id, _)| {
                 !config.written_checks(*id).any(|check| protects_site(check, balancer))
             })
-            .map(|(id, group)| (id, destinations(config, group, me)))
-            .filter(|(_, addresses)| listens_for(balancer, addresses))
-            .map(|(id, addresses)| (id, pages(config, me, balancer, &addresses)))
+            .filter(|(_, group)| listens_for(balancer, &destinations(config, group, me)))
+            .map(|(id, group)| (id, pages(config, me, balancer, group)))
             .filter(|(_, pages)| !pages.is_empty())
             .collect();
 

@@ -10,6 +10,9 @@ pub struct BridgeDocument {
     pub group: String,
     /// The node that accepts new connections if this node's load balancer fails. The value is null on a standby.
     pub to: Option<String>,
+    /// Why the node `to` currently gets the new connections; null if this node takes them itself.
+    #[serde(default)]
+    pub diversion: Option<DiversionDocument>,
     /// The number of new connections that this node has passed to other nodes since its daemon started.
     pub connections: u64,
     /// The number of open client connections that this standby serves, and that the master forwards to it.
@@ -21,6 +24,16 @@ pub struct BridgeDocument {
     pub problems: Vec<String>,
     /// The addresses and ports whose new connections cannot be passed to a different node, each with the reason.
     pub not_bridged: Vec<String>,
+}
+
+/// The reason for which a different node gets this node's new connections.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DiversionDocument {
+    /// `closed-listener`, `stall`, `failing-check`, `lost-pool` or `request`.
+    pub reason: String,
+    /// The reason as a clause for operators.
+    pub message: String,
 }
 
 /// Connections that the master forwards to a different node.

@@ -135,6 +135,7 @@ pub(in crate::api) fn status() -> Status {
         alarms: vec![(AlarmName::Preflight, ago(1_500), "no credentials".into())],
         explained: Vec::new(),
         drill: None,
+        loan: None,
         last_failover: Some(Failover {
             group: GroupId(0),
             previous_term: Some(Term(41)),

@@ -562,7 +562,7 @@ impl Node {
         })
     }
 
-    pub(super) fn group_name(&self, group: &Group) -> &str {
+    pub(crate) fn group_name(&self, group: &Group) -> &str {
         self.shared.config.group(group.id).map_or("?", |group| group.name.as_str())
     }
 

@@ -326,6 +326,7 @@ impl Observer {
             | Output::Probe { .. }
             | Output::Prepare { .. }
             | Output::RunChecks
+            | Output::UpdateBridge
             | Output::Compare { .. }
             | Output::Pull { .. }
             | Output::Revoke { .. }

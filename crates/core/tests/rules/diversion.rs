@@ -1,0 +1,205 @@
+//! Diverting because of a lost pool (rule: lost pool), and tolerating a restart (rule: closed listener).
+
+use std::sync::Arc;
+
+use vipward_core::RunOutcome::{Failed, Passed};
+use vipward_core::*;
+
+use crate::comparison::{Site, fails_if};
+use crate::fixture::*;
+use crate::network::Net;
+use crate::rejoin_fixture::OTHER;
+use crate::takeover::verdict;
+
+fn pool() -> Fact {
+    Fact::Pool("app".into())
+}
+
+fn bridging(covers_all_clients: bool) -> Input {
+    let (ports, diverted) = ([80].into(), DivertedPorts::None);
+    Input::Bridging(WEB, Bridging { to: Some(B), ports, covers_all_clients, diverted })
+}
+
+/// One test of the pool, and the time that its result needs to reach the peer.
+fn test(site: &mut Site, node: NodeId, passed: bool) {
+    site.net.run(millis(2));
+    site.net.input(node, Input::FactResult { fact: pool(), passed: Some(passed), took: millis(1) });
+    site.net.run(millis(20));
+}
+
+fn bridged_site(is_local: bool) -> Site {
+    let mut site = Site::with(|config| config.groups[0].seamless = true);
+    for node in [A, B] {
+        let plan = [(pool(), FactScope { groups: vec![WEB], is_local })];
+        site.net.input(node, Input::Facts(Arc::new(plan.into())));
+        test(&mut site, node, true);
+    }
+    site.net.input(A, bridging(true));
+    site
+}
+
+pub(crate) fn reason(net: &Net) -> Option<DiversionReason> {
+    net.status(A).unwrap().bridge.diversion.map(|diversion| diversion.reason)
+}
+
+fn is_diverted(site: &Site) -> bool {
+    reason(&site.net) == Some(DiversionReason::LostPool("app".into()))
+}
+
+fn lose_pool(site: &mut Site) {
+    [(A, false), (B, true), (A, false)]
+        .into_iter()
+        .for_each(|(node, passed)| test(site, node, passed));
+}
+
+/// Runs both nodes' tests every second. Each pair has the results of the pool and of the GET.
+fn run(site: &mut Site, seconds: u64, results: [(bool, bool); 2]) {
+    for _ in 0..seconds {
+        [A, B].into_iter().for_each(|node| test(site, node, results[node.index()].0));
+        site.steady(1, results.map(|(_, answers)| fails_if(!answers)));
+    }
+}
+
+#[test]
+fn only_failures_before_and_after_the_standbys_pass_divert() {
+    for (results, diverts) in [
+        (&[(A, false), (B, true), (A, false)][..], true),
+        (&[(A, false), (B, true)], false),
+        (&[(B, true), (A, false), (A, false)], false),
+        (&[(A, false), (B, false), (A, false)], false),
+        (&[(A, false), (B, true), (A, true), (A, false)], false),
+    ] {
+        let mut site = bridged_site(false);
+        results.iter().for_each(|(node, passed)| test(&mut site, *node, *passed));
+        assert_eq!(is_diverted(&site), diverts, "{results:?}");
+    }
+}
+
+#[test]
+fn a_pass_is_no_answer_to_a_later_failure_although_the_standby_has_missed_the_recovery() {
+    let mut site = bridged_site(false);
+    [(A, false), (B, true)].into_iter().for_each(|(node, passed)| test(&mut site, node, passed));
+
+    site.net.cut_one_way(A, B);
+    [true, false, false].into_iter().for_each(|passed| test(&mut site, A, passed));
+    assert!(!is_diverted(&site));
+}
+
+#[test]
+fn a_lost_pool_diverts_only_to_a_standby_that_is_known_to_help() {
+    let preparations: [fn(&mut Site); 3] = [
+        |site| site.net.reload(B, OTHER),
+        |site| site.steady(1, [Passed, Failed]),
+        |site| site.net.input(B, Input::Maintenance { id: OperatorId(1), node: B, on: true }),
+    ];
+    for prepare in preparations {
+        let mut site = bridged_site(false);
+        prepare(&mut site);
+        site.net.run(millis(500));
+        lose_pool(&mut site);
+        assert_eq!(reason(&site.net), None);
+    }
+}
+
+#[test]
+fn a_local_pool_diverts_only_if_the_site_fails_too() {
+    let mut site = bridged_site(true);
+    lose_pool(&mut site);
+    assert!(!is_diverted(&site));
+
+    site.steady(1, [Failed, Passed]);
+    assert!(is_diverted(&site));
+}
+
+#[test]
+fn a_diversion_outlasts_the_pool_until_the_site_answers_and_neither_moves_nor_pages() {
+    let mut site = bridged_site(false);
+    lose_pool(&mut site);
+    run(&mut site, 15, [(false, false), (true, true)]);
+    run(&mut site, 10, [(true, false), (true, true)]);
+
+    assert!(is_diverted(&site));
+    for node in [A, B, W] {
+        let verdict = verdict(&site.net, node);
+        assert_eq!(verdict.finding.level(), Level::AtRisk);
+        assert!(verdict.why.concat().contains("pool app"), "{verdict:?}");
+        assert_eq!(site.net.alarms(node), []);
+    }
+
+    run(&mut site, 3, [(true, true), (true, true)]);
+    assert_eq!((reason(&site.net), site.net.moves.len()), (None, 0));
+}
+
+#[test]
+fn a_diversion_ends_when_the_standby_fails_too() {
+    for (standby, seconds) in [((false, true), 1), ((true, false), 4)] {
+        let mut site = bridged_site(false);
+        lose_pool(&mut site);
+        run(&mut site, seconds, [(false, true), standby]);
+        assert_eq!((reason(&site.net), site.net.moves.len()), (None, 0));
+    }
+}
+
+#[test]
+fn the_move_waits_for_thirty_seconds_only_while_every_client_port_is_bridged() {
+    for site_answers in [false, true] {
+        for (is_covered, seconds) in [(true, 28), (false, 1)] {
+            let mut site = bridged_site(false);
+            site.net.input(A, bridging(is_covered));
+            lose_pool(&mut site);
+
+            run(&mut site, seconds, [(false, site_answers), (true, true)]);
+            assert_eq!(site.net.moves, []);
+            run(&mut site, 5, [(false, site_answers), (true, true)]);
+            assert_eq!(site.net.moves, [B]);
+        }
+    }
+}
+
+/// Refuses the fatal check's connection to `port` once a second.
+fn refuse(net: &mut Net, port: u16, seconds: u64) {
+    for _ in 0..seconds {
+        net.input(A, Input::ConnectionRefused { check: CheckId(0), port });
+        net.run(millis(1_000));
+    }
+}
+
+fn checked_site() -> Net {
+    let mut net = Site::with(|config| config.groups[0].seamless = true).net;
+    for node in [A, B] {
+        let (name, effect) = ("port".into(), CheckEffect::Fatal);
+        let check = CheckConfig { name, rise: 2, fall: 3, effect, groups: Vec::new() };
+        net.input(node, Input::Checks(vec![check]));
+        net.input(node, Input::CheckResult { check: CheckId(0), passed: true });
+    }
+    net.input(A, bridging(true));
+    net.run(millis(1_000));
+    net
+}
+
+#[test]
+fn a_bridged_port_may_refuse_connections_for_ten_seconds_at_a_time() {
+    let mut net = checked_site();
+    for _ in 0..2 {
+        net.input(A, Input::CheckResult { check: CheckId(0), passed: true });
+        assert_eq!(reason(&net), None);
+
+        refuse(&mut net, 80, 10);
+        assert_eq!((reason(&net), net.moves.len()), (Some(DiversionReason::ClosedListener), 0));
+    }
+
+    refuse(&mut net, 80, 2);
+    assert_eq!(net.moves, [B]);
+}
+
+#[test]
+fn a_hang_or_an_unbridged_port_fails_as_quickly_as_ever() {
+    let mut unbridged = checked_site();
+    refuse(&mut unbridged, 5432, 4);
+    assert_eq!(unbridged.moves, [B]);
+
+    let mut hung = checked_site();
+    (0..3).for_each(|_| hung.input(A, Input::CheckResult { check: CheckId(0), passed: false }));
+    hung.run(millis(2_000));
+    assert_eq!(hung.moves, [B]);
+}
