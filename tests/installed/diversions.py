@@ -26,8 +26,16 @@ APPLICATION = ADDRESSES["witness"]
 APPLICATION_SITE = f"server {{ listen 8080; listen 8443 ssl; {TLS} return 200; }}\n"
 UPSTREAMS = {
     "plain": (8080, "", "proxy_pass http://application;"),
-    "keep-alive": (8080, "keepalive 8;", 'proxy_pass http://application; proxy_http_version 1.1; proxy_set_header Connection "";'),
-    "tls": (8443, "keepalive 8;", 'proxy_pass https://application; proxy_http_version 1.1; proxy_set_header Connection "";'),
+    "keep-alive": (
+        8080,
+        "keepalive 8;",
+        'proxy_pass http://application; proxy_http_version 1.1; proxy_set_header Connection "";',
+    ),
+    "tls": (
+        8443,
+        "keepalive 8;",
+        'proxy_pass https://application; proxy_http_version 1.1; proxy_set_header Connection "";',
+    ),
 }
 # Far below the 15 s of an eviction and the 30 s of a move, but with room for a busy machine.
 RECOVERY_SECONDS = 8
@@ -94,7 +102,11 @@ def lost_pool(upstream: str, verdict: str, site: Site) -> None:
 
     seconds = RECOVERY_SECONDS + 14
     call = [*site.machines["witness"].enter(), "python3", "-c", GRPC_STREAM, str(seconds)]
-    with subprocess.Popen(call, stdout=subprocess.PIPE) as grpc, http2_client(seconds) as http2, visiting(VIP, 5) as visits:
+    with (
+        subprocess.Popen(call, stdout=subprocess.PIPE) as grpc,
+        http2_client(seconds) as http2,
+        visiting(VIP, 5) as visits,
+    ):
         require(grpc.stdout and grpc.stdout.readline(), "the gRPC call did not begin")
         wait("the visitors to connect", lambda: len(visits) > 20)
         block(site, verdict)
@@ -138,7 +150,9 @@ def local_application(site: Site) -> None:
         unit = f"[Service]\nExecStart={command}\n[Install]\nWantedBy=multi-user.target\n"
         machine.write("etc/systemd/system/application.service", unit)
         machine.chroot("systemctl", "enable", "application")
-        sensitive.write_nginx(machine, ["127.0.0.1:8080"], ["listen 80;", "location / { proxy_pass http://application; }"])
+        sensitive.write_nginx(
+            machine, ["127.0.0.1:8080"], ["listen 80;", "location / { proxy_pass http://application; }"]
+        )
 
     start(site, write)
     pages = site.pages()

@@ -99,11 +99,15 @@ def run_case(name: str, layer: Path) -> None:
     with site.running():
         site.install_live_site(authenticator)
         configuration = site.initialize()
-        require("certbot now has hooks" in configuration.output, f"`init` does not mention certbot:\n{configuration.output}")
+        require(
+            "certbot now has hooks" in configuration.output, f"`init` does not mention certbot:\n{configuration.output}"
+        )
         CloudSite.form_cluster(site, configuration)
         site.authority.shell(f"echo {site.vip} {SERVER_NAME} {NEW_NAME} >/etc/hosts")
         for machine in site.balancers:
-            wait("the bridge", lambda machine=machine: not any(it["problems"] for it in site.status(machine)["bridges"]))
+            wait(
+                "the bridge", lambda machine=machine: not any(it["problems"] for it in site.status(machine)["bridges"])
+            )
         pages = site.pages()
 
         with site.undisturbed(is_served):

@@ -132,7 +132,9 @@ def closed_port(site: Site) -> None:
     start(site, nginx([backend.ADDRESS], [*SITE, "listen 81;"]))
     standby = site.balancers[0]
 
-    nft(f'table ip fault {{ chain forward {{ type filter hook forward priority 0; oifname "{standby.name}" tcp dport 81 drop; }}; }}')
+    nft(
+        f'table ip fault {{ chain forward {{ type filter hook forward priority 0; oifname "{standby.name}" tcp dport 81 drop; }}; }}'
+    )
     output = standby.shell("vipward wait --timeout 15s", succeeds=False)
     require("port 81" in output, f"`wait` names no port: {output}")
 

@@ -82,7 +82,7 @@ impl Group {
         let check = || self.check_failing_only_on(shared, standby, master).map(Defect::Check);
         let fact = || self.fact_lost_on(shared, standby, master);
 
-        has_lost_link.then_some(Defect::Link).or_else(check).or_else(fact)
+        has_lost_link.then_some(Defect::Link).or_else(fact).or_else(check)
     }
 
     pub(crate) fn certificate_defect(
