@@ -22,13 +22,16 @@ LAYOUTS = {"one-vip": ["10.0.1.50"], "active-active": ["10.0.1.50", "10.0.1.51"]
 NEW_NAME = "blog.example"
 AUTHORITY = "10.0.1.13"
 AUTHENTICATORS = {"nginx": "--nginx", "webroot": "--webroot -w /var/www/html --installer nginx"}
-SITE = f"""server {{
+SITE = "".join(
+    f"""server {{
     listen 80;
-    server_name {SERVER_NAME} {NEW_NAME};
+    server_name {name};
     location / {{ proxy_pass http://{backend.ADDRESS}; }}
     location /.well-known/ {{ root /var/www/html; }}
 }}
 """
+    for name in (SERVER_NAME, NEW_NAME)
+)
 CERTBOT_SETTINGS = f"""server = https://{AUTHORITY}:14000/dir
 no-verify-ssl = true
 agree-tos = true

@@ -231,6 +231,7 @@ impl World {
             for node in (0..self.plan.voters()).filter(|node| phases[*node] == tick % PHASES) {
                 let is_lost = fails(node, tick * SEC / PHASES);
                 if *loses_only_pool {
+                    self.hosts[node].has_lost_pool = is_lost;
                     let (passed, took) = (Some(!is_lost), Duration::ZERO);
                     let result = Input::FactResult { fact: pool(), passed, took };
                     self.local(node, self.hosts[node].incarnation, result);

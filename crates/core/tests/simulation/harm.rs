@@ -76,13 +76,14 @@ impl World {
     /// Checks that a master that resigns as unable to serve does not interrupt its layer 2 VIPs needlessly.
     ///
     /// EXEMPTION: I13. A node may remove a working VIP from its kernel because of a reload or
-    /// `on_isolation = "release"`. A master may resign whenever it has a failing health check or a kernel fault. After
-    /// any machine fails or recovers, or has its firewall locked, the checker accepts all resignations until every node
-    /// has had time to notice. Reason: The operator chose these removals, and a node can act only on what it can
-    /// observe.
+    /// `on_isolation = "release"`. A master may resign whenever it has a failing health check, a lost pool or a kernel
+    /// fault. After any machine fails or recovers, or has its firewall locked, the checker accepts all resignations until
+    /// every node has had time to notice. Reason: The operator chose these removals, and a node can act only on what it
+    /// can observe.
     pub(crate) fn check_resignation(&mut self, node: usize, group: usize) {
         let host = &self.hosts[node];
         let has_own_fault = host.failing_checks.contains(&true)
+            || host.has_lost_pool
             || host.refuses_allow_rules
             || host.kernel_fails.contains(&true);
         if !self.plan.is_announced(group) || has_own_fault || !self.is_state_known(node) {

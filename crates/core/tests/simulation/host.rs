@@ -44,6 +44,8 @@ pub(crate) struct Host {
     pub(crate) reported_files: Option<Files>,
     /// Whether each health check fails: the weighted one, then the fatal one.
     pub(crate) failing_checks: [bool; 2],
+    /// Whether the load balancer reaches no server of a pool.
+    pub(crate) has_lost_pool: bool,
     pub(crate) preflight_bad: bool,
     pub(crate) kernel: Kernel,
     pub(crate) allow_rules: AllowRules,
@@ -130,6 +132,7 @@ impl Host {
             files: Files::default(),
             reported_files: None,
             failing_checks: [false; 2],
+            has_lost_pool: false,
             preflight_bad: false,
             kernel: Kernel::default(),
             allow_rules: AllowRules::default(),
