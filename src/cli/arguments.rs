@@ -228,10 +228,10 @@ pub(super) enum Command {
         #[command(flatten)]
         daemon: OperatorArgs,
     },
-    /// Lend this node the new connections to port 80, so that certbot can run here.
+    /// Divert new connections on port 80 to this node, so that certbot can run here.
     ///
-    /// The diversion applies to every `seamless` group, and lasts ten minutes at most. The command returns once it is in
-    /// effect, and waits while a different node has it. Nested calls on one node share it.
+    /// The diversion applies to every `seamless` group, and lasts ten minutes at most. `start` returns, and COMMAND begins,
+    /// once the diversion is in effect. Both wait while a different node has it. Nested calls on one node share it.
     Divert(super::divert::DivertArgs),
     /// Drain or undrain a real server of `[[lvs.services]]` on all directors.
     ///

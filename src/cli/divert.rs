@@ -17,6 +17,9 @@ const SIGNAL_EXIT_BASE: i32 = 128;
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("duration").required(true))]
+#[command(
+    override_usage = "vipward divert [OPTIONS] -- <COMMAND>...\n       vipward divert [OPTIONS] <start|end>"
+)]
 pub(super) struct DivertArgs {
     /// Start or end the diversion, as in a pair of hooks.
     #[arg(group = "duration")]

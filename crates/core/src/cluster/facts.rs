@@ -30,6 +30,9 @@ const TURN: Duration = Duration::from_secs(5);
 const LEAD: Duration = Duration::from_secs(2);
 /// How long after that pass the fact must still fail.
 const LAG: Duration = Duration::from_secs(1);
+/// How long a load balancer may still avoid a server that has recovered. This is nginx's default `fail_timeout`, and
+/// HAProxy's default `rise` takes less.
+const AVOIDANCE: Duration = Duration::from_secs(10);
 
 /// This node's facts, and their results since the load balancer's last reload.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
@@ -52,6 +55,8 @@ struct Tests {
     has_ever_passed: bool,
     /// When the last test began, if it has passed.
     passed_at: Option<Timestamp>,
+    /// When the first of the consecutive passed tests ended.
+    passing_since: Option<Timestamp>,
     /// When the first of the consecutive failed tests ended.
     failing_since: Option<Timestamp>,
     /// When this node first saw that a peer had passed during these failures.
@@ -81,9 +86,11 @@ impl Facts {
         self.failing.contains(fact)
     }
 
-    /// Whether the fact is planned, and its last test has not passed.
-    pub(crate) fn awaits_pass(&self, fact: &Fact) -> bool {
-        self.tests.get(fact).is_some_and(|tests| tests.passed_at.is_none())
+    /// Whether a planned pool fails, or may still be avoided. For the GET's pool, the GET shows the latter.
+    pub(crate) fn awaits_recovery(&self, fact: &Fact, now: Timestamp) -> bool {
+        self.tests.get(fact).is_some_and(|Tests { scope, passing_since, .. }| {
+            passing_since.is_none_or(|since| !scope.is_main && now.since(since) < AVOIDANCE)
+        })
     }
 
     fn concerns(&self, fact: &Fact, group: GroupId) -> bool {
@@ -106,6 +113,7 @@ impl Shared {
 
         tests.has_ever_passed |= passed == Some(true);
         tests.passed_at = (passed == Some(true)).then_some(began);
+        tests.passing_since = (passed == Some(true)).then(|| tests.passing_since.unwrap_or(now));
         tests.failing_since = (passed == Some(false)).then(|| tests.failing_since.unwrap_or(now));
         tests.contradicted_at =
             tests.failing_since.zip(peer_passed_at).and_then(|(since, pass)| {

@@ -117,7 +117,8 @@ impl Group {
         let site_answers = self
             .comparative_checks(shared)
             .all(|(_, check)| check.ran_at > diversion.since && !check.last_run_failed());
-        site_answers && !diversion.pools.iter().any(|pool| shared.facts.awaits_pass(pool))
+        site_answers
+            && !diversion.pools.iter().any(|pool| shared.facts.awaits_recovery(pool, shared.now))
     }
 
     /// The lost pool for which the group stays on this node, because the diversion serves all of its new clients.

@@ -47,6 +47,8 @@ pub struct FactScope {
     pub groups: Vec<GroupId>,
     /// Whether the pool's servers are on the node itself.
     pub is_local: bool,
+    /// Whether the site's GET is routed to the pool.
+    pub is_main: bool,
 }
 
 /// The facts that follow from the files that the load balancer has loaded.

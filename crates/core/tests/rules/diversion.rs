@@ -27,10 +27,15 @@ fn test(site: &mut Site, node: NodeId, passed: bool) {
     site.net.run(millis(20));
 }
 
+/// The site's GET is routed to the pool.
 fn bridged_site(is_local: bool) -> Site {
+    site_with(&FactScope { groups: vec![WEB], is_local, is_main: true })
+}
+
+fn site_with(scope: &FactScope) -> Site {
     let mut site = Site::with(|config| config.groups[0].seamless = true);
     for node in [A, B] {
-        let plan = [(pool(), FactScope { groups: vec![WEB], is_local })];
+        let plan = [(pool(), scope.clone())];
         site.net.input(node, Input::Facts(Arc::new(plan.into())));
         test(&mut site, node, true);
     }
@@ -127,6 +132,20 @@ fn a_diversion_outlasts_the_pool_until_the_site_answers_and_neither_moves_nor_pa
     }
 
     run(&mut site, 3, [(true, true), (true, true)]);
+    assert_eq!((reason(&site.net), site.net.moves.len()), (None, 0));
+}
+
+#[test]
+fn a_pool_that_the_get_does_not_use_must_pass_for_ten_seconds_in_a_row() {
+    let mut site = site_with(&FactScope { groups: vec![WEB], ..FactScope::default() });
+    lose_pool(&mut site);
+    for seconds in [5, 9] {
+        run(&mut site, 1, [(false, true), (true, true)]);
+        run(&mut site, seconds, [(true, true), (true, true)]);
+        assert!(is_diverted(&site));
+    }
+
+    run(&mut site, 2, [(true, true), (true, true)]);
     assert_eq!((reason(&site.net), site.net.moves.len()), (None, 0));
 }
 

@@ -28,7 +28,7 @@ fn load(site: &mut Site, node: NodeId, facts: impl IntoIterator<Item = Fact>) {
     let with_scope = |fact: Fact| {
         let groups = Vec::from_iter((fact != pool("other-group")).then_some(WEB));
         let is_local = fact == pool("local");
-        (fact, FactScope { groups, is_local })
+        (fact, FactScope { groups, is_local, is_main: false })
     };
     site.net.input(node, Input::Facts(Arc::new(facts.into_iter().map(with_scope).collect())));
 }

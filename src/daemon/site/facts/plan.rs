@@ -21,8 +21,6 @@ pub(super) struct Test {
     pub(super) scope: FactScope,
     /// The fact passes if any of these servers is reachable.
     pub(super) pool: Pool,
-    /// Whether the site's GET is routed to the pool.
-    pub(super) is_main: bool,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -67,7 +65,7 @@ impl Plan {
         }
 
         for name in main_pools(config, me, balancer) {
-            plan.tests.entry(pool_fact(name)).and_modify(|test| test.is_main = true);
+            plan.tests.entry(pool_fact(name)).and_modify(|test| test.scope.is_main = true);
         }
         plan.tests.retain(|fact, _| !config.ignored_facts.contains(&fact.to_string()));
         plan.untestable.retain(|fact| !config.ignored_facts.contains(&fact.to_string()));
@@ -123,12 +121,8 @@ impl Plan {
     }
 
     fn add(&mut self, fact: Fact, pool: &Pool, group: GroupId, is_local: bool) {
-        let scope = FactScope { groups: Vec::new(), is_local };
-        let test = self.tests.entry(fact).or_insert_with(|| Test {
-            scope,
-            pool: pool.clone(),
-            is_main: false,
-        });
+        let scope = FactScope { groups: Vec::new(), is_local, is_main: false };
+        let test = self.tests.entry(fact).or_insert_with(|| Test { scope, pool: pool.clone() });
         if !test.scope.groups.contains(&group) {
             test.scope.groups.push(group);
         }

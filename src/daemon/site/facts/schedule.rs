@@ -33,7 +33,8 @@ struct Entry {
 
 impl Entry {
     fn is_urgent(&self, now: Timestamp) -> bool {
-        self.failing_since.map_or(self.test.is_main, |since| now.since(since) < FAILURE_INTERVAL)
+        self.failing_since
+            .map_or(self.test.scope.is_main, |since| now.since(since) < FAILURE_INTERVAL)
     }
 
     fn is_due(&self, fact: &Fact, now: Timestamp) -> bool {
@@ -144,9 +145,8 @@ mod tests {
     /// How often each of `count` pools is tested in `seconds`. Pool 0 is the site's, and pool 1 is disputed.
     fn test_counts(count: usize, seconds: u64, result: Reachability) -> Vec<usize> {
         let test = |number| Test {
-            scope: FactScope::default(),
+            scope: FactScope { is_main: number == 0, ..FactScope::default() },
             pool: Pool::default(),
-            is_main: number == 0,
         };
         let tests = (0..count).map(|number| (pool(number), test(number))).collect();
         let mut schedule = Schedule::new(&Plan { tests, ..Plan::default() });

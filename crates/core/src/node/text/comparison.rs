@@ -38,7 +38,7 @@ impl Node {
                  reload the load balancer"
             }
             Defect::Pool(_) => {
-                "check that pool's addresses, and the firewalls on the way; list an intended difference in `site.ignore`"
+                "check that pool's addresses, and the firewalls in front of it; list an intended difference in `site.ignore`"
             }
             Defect::Port(_) => {
                 "open that port in the firewalls; list an intended difference in `site.ignore`"
