@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use vipward_faults::fault;
 
+use crate::cluster::runs::RECOVERY_PERIOD;
 use crate::cluster::shared::Shared;
 use crate::protocol::facts::{Fact, FactPlan, FactReport, FactScope, Urgency};
 use crate::protocol::types::{GroupId, NodeId, Timestamp};
@@ -61,6 +62,8 @@ struct Tests {
     failing_since: Option<Timestamp>,
     /// When this node first saw that a peer had passed during these failures.
     contradicted_at: Option<Timestamp>,
+    /// When a peer last shared these failures, while no peer passed.
+    shared_at: Option<Timestamp>,
 }
 
 impl Facts {
@@ -80,6 +83,13 @@ impl Facts {
     /// The group's facts that have failed both before and after a peer's pass.
     pub(crate) fn isolated(&self, group: GroupId) -> impl Iterator<Item = &Fact> {
         self.isolated.iter().filter(move |fact| self.concerns(fact, group))
+    }
+
+    /// Whether the fact has recently failed on all nodes, which may recover at different times.
+    #[fault(SharedOutageMovesPool = false)]
+    pub(crate) fn is_recovering_from_shared_outage(&self, fact: &Fact, now: Timestamp) -> bool {
+        let shared_at = self.tests.get(fact).and_then(|tests| tests.shared_at);
+        shared_at.is_some_and(|at| now.since(at) < RECOVERY_PERIOD)
     }
 
     pub(crate) fn is_failing(&self, fact: &Fact) -> bool {
@@ -115,6 +125,7 @@ impl Shared {
         tests.passed_at = (passed == Some(true)).then_some(began);
         tests.passing_since = (passed == Some(true)).then(|| tests.passing_since.unwrap_or(now));
         tests.failing_since = (passed == Some(false)).then(|| tests.failing_since.unwrap_or(now));
+        tests.shared_at = tests.failing_since.and(tests.shared_at);
         tests.contradicted_at =
             tests.failing_since.zip(peer_passed_at).and_then(|(since, pass)| {
                 tests.contradicted_at.or((pass >= since + LEAD).then_some(now))
@@ -171,6 +182,20 @@ impl Shared {
 
         self.facts.isolated.retain(|fact| answered.contains_key(fact));
         (self.facts.questioned, self.facts.answered) = (questioned, answered);
+        self.note_shared_failures();
+    }
+
+    fn note_shared_failures(&mut self) {
+        let (contradicted, now) = (self.contradicted_facts(), self.now);
+        let reports = self.other_balancers().flat_map(|peer| self.reports_of(peer));
+        let shared: Vec<Fact> = reports
+            .map(|(fact, _)| fact)
+            .filter(|fact| self.facts.is_failing(fact) && !contradicted.contains(fact))
+            .collect();
+
+        for fact in shared {
+            self.facts.tests.entry(fact).and_modify(|tests| tests.shared_at = Some(now));
+        }
     }
 
     /// A reachable peer's reports, each with the fact of this node that it is compared with.

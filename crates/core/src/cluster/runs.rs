@@ -25,7 +25,7 @@ use crate::protocol::types::{Digest, Timestamp};
 const FAILURE_SKEW: Duration = Duration::from_secs(2);
 /// A node has recovered once it has not failed for this long. A load balancer avoids a failed backend for a while, so
 /// nodes recover further apart than they fail.
-const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
+pub(super) const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
 
 /// The recent runs of one comparative check on this node.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]

@@ -209,6 +209,7 @@ impl Group {
         let me = shared.config.me;
         let pool = shared.lost_facts(self.id).into_iter().find(|fact| {
             shared.facts.justifies_leaving(fact, false)
+                && !shared.facts.is_recovering_from_shared_outage(fact, shared.now)
                 && shared.fact_passed_at(peer, fact).is_some()
         })?;
 

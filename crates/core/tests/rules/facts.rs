@@ -101,6 +101,17 @@ fn each_fact_counts_only_where_a_peer_passes_it() {
 }
 
 #[test]
+fn after_a_shared_outage_the_standby_must_reach_the_pool_for_thirty_seconds() {
+    let mut site = healthy_site();
+    fail(&mut site, 5, &[(A, pool("api")), (B, pool("api"))]);
+
+    fail(&mut site, 27, &[(A, pool("api"))]);
+    assert_eq!(site.net.moves, []);
+    fail(&mut site, 6, &[(A, pool("api"))]);
+    assert_eq!(site.net.moves, [B]);
+}
+
+#[test]
 fn a_worse_standby_gets_no_planned_move_but_replaces_a_failed_master() {
     for failure in [(B, pool("api")), (A, port_of_peer(A))] {
         let mut site = healthy_site();

@@ -133,12 +133,10 @@ impl CheckError {
 
     /// Whether the target has refused the connection.
     fn is_refusal(&self) -> bool {
-        match self {
-            Self::Io(error) | Self::Http(HttpError::Io(error)) => {
-                error.kind() == std::io::ErrorKind::ConnectionRefused
-            }
-            other => matches!(other, Self::NotListening),
-        }
+        let (Self::Io(error) | Self::Http(HttpError::Io(error))) = self else {
+            return matches!(self, Self::NotListening);
+        };
+        error.kind() == std::io::ErrorKind::ConnectionRefused
     }
 
     /// Whether the check's program cannot be started.
