@@ -231,7 +231,8 @@ pub(super) enum Command {
     /// Divert new connections on port 80 to this node, so that certbot can run here.
     ///
     /// The diversion applies to every `seamless` group, and lasts ten minutes at most. `start` returns, and COMMAND begins,
-    /// once the diversion is in effect. Both wait while a different node has it. Nested calls on one node share it.
+    /// once the diversion is in effect. Only one node has it at a time, and the others wait. Calls on one node share it,
+    /// so each `start` needs an `end`.
     Divert(super::divert::DivertArgs),
     /// Drain or undrain a real server of `[[lvs.services]]` on all directors.
     ///

@@ -7,6 +7,7 @@ The site gets its first certificate before vipward is installed, and the second 
 import json
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
@@ -15,7 +16,7 @@ from harness.catalogue import backend, sensitive  # noqa: E402
 from harness.catalogue.sites import SERVER_NAME  # noqa: E402
 from harness.cluster import BALANCERS  # noqa: E402
 from harness.site import Machine  # noqa: E402
-from harness.waiting import require, wait  # noqa: E402
+from harness.waiting import require, wait, wait_for_each  # noqa: E402
 from sensitive_sites import Site  # noqa: E402
 
 LAYOUTS = {"one-vip": ["10.0.1.50"], "active-active": ["10.0.1.50", "10.0.1.51"]}
@@ -107,19 +108,17 @@ def run_case(name: str, layer: Path) -> None:
         )
         CloudSite.form_cluster(site, configuration)
         site.authority.shell(f"echo {site.vip} {SERVER_NAME} {NEW_NAME} >/etc/hosts")
-        for machine in site.balancers:
-            wait(
-                "the bridge", lambda machine=machine: not any(it["problems"] for it in site.status(machine)["bridges"])
-            )
+        wait_for_each(
+            "the bridge", site.balancers, lambda on: not any(it["problems"] for it in site.status(on)["bridges"])
+        )
         pages = site.pages()
 
         with site.undisturbed(is_served):
             # The nodes' timers may fire at the same time.
-            before = [serial(site, machine) for machine in site.balancers]
+            before = {machine.name: serial(site, machine) for machine in site.balancers}
             with ThreadPoolExecutor() as pool:
                 list(pool.map(lambda machine: machine.shell(RENEW), site.balancers))
-            for machine, old in zip(site.balancers, before, strict=True):
-                wait("the new certificate", lambda on=machine, old=old: serial(site, on) not in (old, ""))
+            wait_for_each("the renewal", site.balancers, lambda on: serial(site, on) not in (before[on.name], ""))
 
             site.require_clearance()
             options = "--all-ports" if authenticator == "webroot" else ""
@@ -127,14 +126,13 @@ def run_case(name: str, layer: Path) -> None:
             standby_first = sorted(site.balancers, key=lambda machine: machine is site.master())
             for machine, waiver in zip(standby_first, ("", "--accept-drift"), strict=True):
                 machine.shell(f"vipward divert {options} {waiver} -- {add}")
-                wait("the added name", lambda on=machine: serial(site, on, NEW_NAME))
+                wait("the added name", partial(serial, site, machine, NEW_NAME))
 
             site.require_clearance()
 
         site.require_no_move()
         require(site.pages() == pages, f"somebody was paged: {site.pages()}")
-        for machine in site.machines.values():
-            wait("every ticket to clear", lambda on=machine: not site.status(on)["alarms"])
+        wait_for_each("every ticket to clear", site.machines.values(), lambda on: not site.status(on)["alarms"])
 
 
 if __name__ == "__main__":

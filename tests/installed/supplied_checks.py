@@ -13,7 +13,7 @@ from cloud_site import ADDRESSES, run_cases  # noqa: E402
 from harness.catalogue import backend, sensitive  # noqa: E402
 from harness.network import nft  # noqa: E402
 from harness.site import ROUTER, Machine  # noqa: E402
-from harness.waiting import require, wait  # noqa: E402
+from harness.waiting import require, wait, wait_for_each  # noqa: E402
 from sensitive_sites import VIP, Site  # noqa: E402
 from site_changes import PAUSE_SECONDS, SITE, Change, nginx  # noqa: E402
 
@@ -35,8 +35,7 @@ def checks(site: Site, machine: Machine) -> dict[str, str]:
 
 
 def await_check(site: Site, name: str) -> None:
-    for machine in site.balancers:
-        wait(f"{name} to pass on {machine.name}", lambda machine=machine: checks(site, machine).get(name) == "passing")
+    wait_for_each(f"{name} to pass", site.balancers, lambda machine: checks(site, machine).get(name) == "passing")
 
 
 def await_failover(site: Site, master: Machine) -> None:
@@ -148,8 +147,8 @@ def turned_off(site: Site) -> None:
         site.machines[name].shell(
             """printf '\\n[site]\\nignore = ["supplied-checks"]\\n' >>/etc/vipward/vipward.toml; vipward reload"""
         )
+    wait_for_each("the checks to end", site.balancers, lambda machine: not checks(site, machine))
     for machine in site.balancers:
-        wait("the checks to end", lambda machine=machine: not checks(site, machine))
         machine.shell("systemctl stop nginx; systemctl restart vipward; vipward wait --timeout 60s")
         require(not checks(site, machine), f"{machine.name} has restored its checks")
 

@@ -115,8 +115,10 @@ impl AdminHandler {
                     return Err(format!("cannot divert the connections, because {reason}"));
                 }
                 Some(LoanState::Waiting(holder)) if waited >= TURN => {
-                    let message =
-                        format!("waiting for {} to end its diversion", names.node(holder));
+                    let message = format!(
+                        "waiting up to ten minutes for {} to end its diversion",
+                        names.node(holder)
+                    );
                     return Ok(DivertDocument { is_done: false, message });
                 }
                 None if waited >= TURN => return Err("the daemon is stopping".into()),
@@ -128,8 +130,8 @@ impl AdminHandler {
             self.journals.record(Record::operator_command("divert-start", by));
         }
         *shares = Shares { count: shares.count + 1, ports };
-        let scope = if ports == DivertedPorts::All { "" } else { " to port 80" };
-        Ok(done(format!("{} now gets the new connections{scope}", names.my_name())))
+        let scope = if ports == DivertedPorts::All { "all bridged ports" } else { "port 80" };
+        Ok(done(format!("{} now gets the new connections to {scope}", names.my_name())))
     }
 
     fn leave_loan(&self, shares: &mut Shares, by: &str) -> DivertDocument {
@@ -139,7 +141,7 @@ impl AdminHandler {
                 self.journals.record(Record::operator_command("divert-end", by));
                 "the diversion has ended"
             }
-            _ => "the diversion continues for an enclosing call",
+            _ => "the diversion continues, because an earlier call has not ended",
         };
         shares.count = shares.count.saturating_sub(1);
         done(message.to_owned())

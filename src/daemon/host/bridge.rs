@@ -133,7 +133,7 @@ fn describe_diversion(reason: &DiversionReason) -> DiversionDocument {
             ("request", "`vipward divert` has requested them".to_owned())
         }
         DiversionReason::Request(_) => {
-            ("request", "`vipward divert` has requested them, but only to port 80".to_owned())
+            ("request", "`vipward divert` has requested those to port 80".to_owned())
         }
         DiversionReason::ClosedListener => {
             ("closed-listener", "the load balancer is not listening".to_owned())

@@ -61,7 +61,9 @@ impl Group {
         if holder == me {
             return Some(LoanGrant { holder, ports: wanted, is_in_effect: true });
         }
+        // Suspending a loan is harmless, so one failed handshake suffices.
         if !self.accepts_connections(shared, holder)
+            || shared.fails_reachable_pool(holder, self.id)
             || self.defect_for_loan(shared, holder, me).is_some()
         {
             return None;

@@ -21,14 +21,14 @@ fn bridging(covers_all_clients: bool) -> Input {
 }
 
 /// One test of the pool, and the time that its result needs to reach the peer.
-fn test(site: &mut Site, node: NodeId, passed: bool) {
+pub(crate) fn test(site: &mut Site, node: NodeId, passed: bool) {
     site.net.run(millis(2));
     site.net.input(node, Input::FactResult { fact: pool(), passed: Some(passed), took: millis(1) });
     site.net.run(millis(20));
 }
 
 /// The site's GET is routed to the pool.
-fn bridged_site(is_local: bool) -> Site {
+pub(crate) fn bridged_site(is_local: bool) -> Site {
     site_with(&FactScope { groups: vec![WEB], is_local, is_main: true })
 }
 

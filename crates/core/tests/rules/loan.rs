@@ -6,7 +6,7 @@ use vipward_core::RunOutcome::{Failed, Passed};
 use vipward_core::*;
 
 use crate::comparison::{Site, with_handshakes};
-use crate::diversion::reason;
+use crate::diversion::{bridged_site, reason, test};
 use crate::fixture::*;
 use crate::rejoin_fixture::OTHER;
 
@@ -103,7 +103,8 @@ fn drift_refuses_a_new_loan_unless_it_is_accepted_but_does_not_end_one() {
 
 #[test]
 fn a_node_that_is_worse_or_in_maintenance_gets_no_loan_and_loses_the_one_that_it_has() {
-    let faults: [(fn(&mut Site), &str); 2] = [
+    type Fault = fn(&mut Site);
+    let faults: [(Fault, &str); 2] = [
         (|site| site.steady(10, [Passed, Failed]), "check site"),
         (
             |site| {
@@ -123,6 +124,18 @@ fn a_node_that_is_worse_or_in_maintenance_gets_no_loan_and_loses_the_one_that_it
 
         borrow(&mut site, B, Challenge, true);
         assert_refused(&site, words);
+    }
+}
+
+#[test]
+fn one_failed_handshake_of_the_holder_suspends_the_loan() {
+    let mut site = bridged_site(false);
+    borrow(&mut site, B, Challenge, false);
+    pass(&mut site, 2);
+
+    for passed in [false, true] {
+        test(&mut site, B, passed);
+        assert_eq!(reason(&site.net), passed.then_some(DiversionReason::Request(Challenge)));
     }
 }
 

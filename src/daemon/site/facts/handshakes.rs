@@ -44,12 +44,10 @@ impl Handshakes {
 
     /// Like [`Self::test`], but a server that is still sending data is not lost. Its accept queue may merely be full.
     pub(super) async fn test_backends(&self, pool: &Pool) -> Reachability {
-        match self.test(pool).await {
-            Reachability::Unreachable if self.traffic.is_sending(&pool.servers).await => {
-                Reachability::Unknown
-            }
-            result => result,
-        }
+        let result = self.test(pool).await;
+        let is_busy =
+            result == Reachability::Unreachable && self.traffic.is_sending(&pool.servers).await;
+        if is_busy { Reachability::Unknown } else { result }
     }
 
     /// Tries the servers until one responds, beginning with the first.
