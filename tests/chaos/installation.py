@@ -61,10 +61,9 @@ def configure(cluster: Cluster) -> Configuration:
 
     if layout.in_cloud or layout.arbiter:
         options.append(f"--region {REGION} --endpoint-url {cluster.cloud.url}")
-    if layout.seamless:
-        options.append("--seamless")
-    if layout.probe:
-        options.append(f"--probe http://{vip}/" if layout.kind == "elastic-ip" else "--probe")
+    options.append("--seamless" if layout.seamless else "--no-seamless")
+    probe = f"--probe http://{vip}/" if layout.kind == "elastic-ip" else "--probe"
+    options.append(probe if layout.probe else "--no-probe")
     return cluster.run_init(vip_option, *options)
 
 
