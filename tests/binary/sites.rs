@@ -338,13 +338,16 @@ fn requests_are_adapted_to_the_listener_or_refused() {
             "server { listen 80; error_page 400 /; location / { proxy_pass http://127.0.0.1:1; } }",
         );
         let (output, file) = node.init(LAN);
-        node.assert_has(&(output + &file), &["has failed at a backend", "tcp = \"127.0.0.1:80\""]);
+        node.assert_has(
+            &(output + &file),
+            &["no request has passed on TCP 80", "tcp = \"127.0.0.1:80\""],
+        );
 
         node.start_haproxy("frontend database\n mode tcp\n bind :5432");
         let (output, file) = node.init(LAN);
         node.assert_has(
             &(output + &file),
-            &["no HTTP service was found on TCP 5432", "tcp = \"127.0.0.1:5432\""],
+            &["no request has passed on TCP 5432", "tcp = \"127.0.0.1:5432\""],
         );
     });
 }

@@ -251,7 +251,7 @@ impl Subject<'_> {
         let Some(probe) = chosen else {
             let ports = port_ranges(&self.ports().tcp).join(", ");
             return self.warn(&format!(
-                "the probe was omitted, because it requires HTTP, and no HTTP service was found on TCP {ports}. Failover \
+                "the probe was omitted, because it requires HTTP, and no request has passed on TCP {ports}. Failover \
                  does not need the probe, but no alarm will report a firewall or route that blocks the VIP (docs/probe.md)"
             ));
         };

@@ -40,13 +40,17 @@ fn the_comparative_check_is_written_only_if_it_passes() {
                 "fails on 127.0.0.1:80 (status 502)",
             ),
             ("listen 80; if ($remote_addr = 127.0.0.1) { return 403; } return 200;", "status 403"),
-            ("listen 10.0.1.10:80; listen 10.0.1.60:80; return 200;", "no loopback address"),
         ] {
             node.start_nginx(&format!("server {{ {site} }}"));
             let (output, file) = node.init(LAN);
             node.assert_has(&output, &["the comparative check was omitted", reason]);
             assert!(!file.contains("comparative"), "{file}");
         }
+
+        node.start_nginx("server { listen 10.0.1.10:80; listen 10.0.1.60:80; return 200; }");
+        let (output, file) = node.init(LAN);
+        node.assert_has(&output, &["cannot be tested without the VIP"]);
+        assert!(!file.contains("comparative"), "{file}");
     });
 }
 

@@ -266,7 +266,7 @@ fn certificates_are_read_at_most_every_three_seconds_where_connections_count() {
 
         // `init` connects once, and `check --cloud` not at all.
         start(node);
-        let (output, file) = node.init("--vip announced=10.0.1.60");
+        let (output, file) = node.init("--vip announced=10.0.1.60 --no-probe");
         node.assert_has(&output, &["has not examined the certificates on TCP 443"]);
         let (head, _) = file.split_once("[[checks]]").unwrap();
 
@@ -298,7 +298,7 @@ fn wait_names_a_survey_that_takes_minutes_instead_of_awaiting_it() {
         }
         let site = "frontend web\n bind :443 ssl crt ROOT/certs/\n http-request return";
         node.start_haproxy(&format!("{site}\n {TABLE}\n {TRACKING}"));
-        node.configure(&node.init("--vip announced=10.0.1.60").1);
+        node.configure(&node.init("--vip announced=10.0.1.60 --no-probe").1);
         let _daemon = node.start_daemon();
         wait_until("the survey has begun", || {
             node.run("status --socket ROOT/socket").stdout.contains("not compared until")

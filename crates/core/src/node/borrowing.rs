@@ -182,7 +182,8 @@ impl Node {
         let has_drifted = !request.accepts_drift && shared.has_drifted_from(me, master);
         match has_drifted {
             true => Err(Obstacle::Unready(format!(
-                "{name} has a different configuration; see `sudo vipward diff`, or add --accept-drift"
+                "{name} has a different configuration; see `sudo vipward diff {}`, or add --accept-drift",
+                shared.config.name(master)
             ))),
             false => Ok(()),
         }

@@ -278,6 +278,11 @@ fn a_port_is_not_drained_if_the_peer_reports_that_it_does_not_bridge_it() {
             let is_listed = ports.contains(&service.port());
             let action = if is_listed { Action::Renew } else { Action::Remove };
             changes.add("undrainable", *service, action, ELEMENT_TIMEOUT);
+
+            changes.add("divert", service.ip(), Action::Remove, ELEMENT_TIMEOUT);
+            if service.port() == 80 {
+                changes.add("lent", *service, Action::Remove, ELEMENT_TIMEOUT);
+            }
         }
         changes
     };

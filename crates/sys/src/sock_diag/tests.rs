@@ -59,9 +59,9 @@ fn support_can_be_tested_without_privileges() {
 
 #[test]
 fn fuzz_sock_diag_replies() {
-    let mut sample = vec![1; 228];
-    sample[..4].copy_from_slice(&228_u32.to_ne_bytes());
-    sample[88..92].copy_from_slice([140, 2].map(u16::to_ne_bytes).as_flattened());
+    let mut sample = vec![1; 252];
+    sample[..4].copy_from_slice(&252_u32.to_ne_bytes());
+    sample[88..92].copy_from_slice([164, 2].map(u16::to_ne_bytes).as_flattened());
     assert!(message::connection(&sample[16..]).is_some());
 
     fuzz_parser(&[sample], |datagram| {

@@ -38,7 +38,7 @@ fn every_example_has_the_generated_checks_bridge_and_compared_files() {
             // The service of this example is not a load balancer.
             None | Some("no-addresses") => continue,
             // Alibaba Cloud does not support `seamless`.
-            Some("alibaba") => "",
+            Some("alibaba") => "--no-seamless",
             Some("dual-stack") => "--seamless --vip secondary-ip=2001:db8:0:1::50",
             Some("overlay-route" | "secondary-address") => {
                 "--seamless --balancer haproxy --port 5432"

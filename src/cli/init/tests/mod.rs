@@ -86,7 +86,13 @@ fn every_combination_is_valid_without_warnings() {
 
                 let config = validated(&planned(&line));
                 assert!(config.warnings.is_empty(), "{line}: {:?}", config.warnings);
-                assert_eq!(system::needs_capabilities(&config), is_in_kernel || is_lvs, "{line}");
+                assert!(system::needs_capabilities(&config), "{line}");
+                let unbridged = validated(&planned(&format!("{line} --no-seamless")));
+                assert_eq!(
+                    system::needs_capabilities(&unbridged),
+                    is_in_kernel || is_lvs,
+                    "{line}"
+                );
                 assert_eq!(config.lvs.is_some(), is_lvs, "{line}");
                 let addresses = &config.groups[0].addresses;
                 assert!(addresses.iter().all(|it| it.is_ipv6() == vip.contains(':')), "{line}");

@@ -116,6 +116,8 @@ mod tests {
         let pool = Pool { servers: vec![listener.local_addr().unwrap()], ..Pool::default() };
         let _client = TcpStream::connect(pool.servers[0]).await.unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();
+        // Otherwise the last write could arrive late.
+        stream.set_nodelay(true).unwrap();
         drop(listener);
 
         let handshakes = Handshakes::new();
