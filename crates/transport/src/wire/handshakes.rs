@@ -9,7 +9,11 @@ use super::sanitize_text;
 /// Limit on the results decoded from one heartbeat.
 const MAX_RESULTS: usize = 128;
 
-pub(super) fn encode(results: &Handshakes) -> BTreeMap<String, String> {
+/// The state of each server name, as a word.
+pub(super) type WireResults = BTreeMap<String, String>;
+
+/// Returns the results for the heartbeat's `handshakes`, and those for its `chains`.
+pub(super) fn encode(results: &Handshakes) -> (WireResults, WireResults) {
     let word = |state: &CertificateState| match state {
         CertificateState::Valid => "valid",
         CertificateState::Unverified => "unverified",
@@ -17,11 +21,12 @@ pub(super) fn encode(results: &Handshakes) -> BTreeMap<String, String> {
         CertificateState::Wrong => "wrong",
         CertificateState::Expired => "expired",
     };
-    results.iter().map(|(name, state)| (name.to_string(), word(state).to_owned())).collect()
+    let words = results.iter().map(|(name, state)| (name.to_string(), word(state).to_owned()));
+    words.partition(|(_, word)| !matches!(word.as_str(), "unverified" | "untrusted"))
 }
 
 /// A state that a later release has added counts as unknown.
-pub(super) fn decode(results: &BTreeMap<String, String>) -> Handshakes {
+pub(super) fn decode(handshakes: &WireResults, chains: &WireResults) -> Handshakes {
     let state = |word: &str| match word {
         "valid" => Some(CertificateState::Valid),
         "unverified" => Some(CertificateState::Unverified),
@@ -30,7 +35,8 @@ pub(super) fn decode(results: &BTreeMap<String, String>) -> Handshakes {
         "expired" => Some(CertificateState::Expired),
         _ => None,
     };
-    let known = results.iter().filter_map(|(name, word)| Some((sanitize_text(name), state(word)?)));
+    let results = handshakes.iter().chain(chains);
+    let known = results.filter_map(|(name, word)| Some((sanitize_text(name), state(word)?)));
     known.take(MAX_RESULTS).collect()
 }
 
@@ -44,8 +50,10 @@ mod tests {
         let states = [Valid, Unverified, Untrusted, Wrong, Expired];
         let results: Handshakes = states.map(|state| (format!("{state:?}").into(), state)).into();
 
-        let mut encoded = encode(&results);
-        encoded.insert("later".into(), "revoked".into());
-        assert_eq!(decode(&encoded), results);
+        let (mut handshakes, chains) = encode(&results);
+        assert_eq!(Vec::from_iter(handshakes.values()), ["expired", "valid", "wrong"]);
+
+        handshakes.insert("later".into(), "revoked".into());
+        assert_eq!(decode(&handshakes, &chains), results);
     }
 }

@@ -79,7 +79,10 @@ pub(super) struct WireHeartbeat<'a> {
     expired_certificates: Option<Vec<String>>,
     /// The state of the certificate for each server name on which the nodes may differ.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    handshakes: BTreeMap<String, String>,
+    handshakes: handshakes::WireResults,
+    /// The same for the certificates whose name and dates are valid, but whose chain is not known to be trusted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    chains: handshakes::WireResults,
     /// The sender's failing pools and ports, and its passes of those that fail on a peer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     facts: Vec<WireFact>,
@@ -364,6 +367,7 @@ impl FromPeer for WireHeartbeat<'_> {
 
 impl<'a> WireHeartbeat<'a> {
     pub(super) fn encode(beat: &Heartbeat, names: &'a Names) -> Result<Self, WireError> {
+        let (handshakes, chains) = handshakes::encode(&beat.handshakes);
         let named = |nodes: &Vec<NodeId>| -> Result<Vec<String>, WireError> {
             nodes.iter().map(|node| names.node(*node)).collect()
         };
@@ -387,7 +391,8 @@ impl<'a> WireHeartbeat<'a> {
                 .expired_certificates
                 .as_ref()
                 .map(|names| names.iter().map(ToString::to_string).collect()),
-            handshakes: handshakes::encode(&beat.handshakes),
+            handshakes,
+            chains,
             facts: beat.facts.iter().map(WireFact::encode_report).collect(),
             certificate_files: beat.certificate_files.as_ref().map(WireCertificateFiles::encode),
             may_limit_probes: beat.host_facts.may_limit_probes,
@@ -459,7 +464,7 @@ impl<'a> WireHeartbeat<'a> {
             expired_certificates: self.expired_certificates.map(|names| {
                 names.iter().take(MAX_CERTIFICATES).map(|name| sanitize_text(name)).collect()
             }),
-            handshakes: handshakes::decode(&self.handshakes),
+            handshakes: handshakes::decode(&self.handshakes, &self.chains),
             facts: facts::decode(&self.facts).collect(),
             certificate_files: self.certificate_files.map(WireCertificateFiles::decode),
             host_facts: HostFacts {
