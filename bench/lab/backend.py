@@ -21,7 +21,7 @@ async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
     with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
         await reader.readuntil(b"\r\n\r\n")
         body = NAMES[writer.get_extra_info("peername")[0]] + "\n"
-        writer.write(f"HTTP/1.0 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        writer.write(f"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
 
 
 async def listen(_command: str, fields: dict[str, Any]) -> None:

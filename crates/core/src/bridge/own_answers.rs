@@ -68,6 +68,7 @@ impl OwnAnswers {
         self.outgoing.truncate(MAX_SAMPLES);
 
         let earlier: BTreeSet<_> = before.iter().map(|it| (it.id, it.read, it.written)).collect();
+        let awaited: Vec<_> = outgoing.iter().filter(|it| awaits_response(it)).collect();
         let mut previous = std::mem::take(&mut self.clients);
         let (mut traffic, mut erroring) = (BTreeMap::new(), Vec::new());
 
@@ -78,7 +79,9 @@ impl OwnAnswers {
             let baseline = (*sample, self.count);
 
             let client = match known {
-                Some(client) if is_steady && is_answered(sample) => {
+                Some(client)
+                    if is_steady && self.is_between_requests(&client, sample, &awaited) =>
+                {
                     let (start, number) = client.baseline;
                     if sample.read == start.read || sample.written == start.written {
                         Some(Client { baseline, ..client })
@@ -109,6 +112,26 @@ impl OwnAnswers {
     #[must_use]
     pub fn has_own_answer(&self, id: u64) -> bool {
         self.clients.get(&id).is_some_and(|client| client.has_own_answer)
+    }
+
+    /// Whether no backend is working on a request of the client. If the lost servers drop packets, a busy client always has
+    /// its next request pending. That request is still inside the load balancer, unless an `awaited` connection has a new one.
+    fn is_between_requests(
+        &self,
+        client: &Client,
+        sample: &ConnectionSample,
+        awaited: &[&ConnectionSample],
+    ) -> bool {
+        let (start, number) = client.baseline;
+        let is_new_request = |connection: &&ConnectionSample| {
+            let earlier = self.totals_at(number).and_then(|totals| totals.get(&connection.id));
+            earlier.is_none_or(|(_, written)| *written < connection.written)
+        };
+
+        is_answered(sample)
+            || sample.written > start.written
+                && sample.undelivered == 0
+                && !awaited.iter().any(is_new_request)
     }
 
     fn totals_at(&self, number: u64) -> Option<&Totals> {
@@ -153,6 +176,12 @@ impl Traffic {
         similar.any(|(_, to_backend)| to_backend.abs_diff(read) <= framing_in)
             || self.largest_new > 0 && self.largest_new + HEADER_BYTES >= written
     }
+}
+
+/// Whether the load balancer has sent data on an outgoing connection, and has received none since.
+fn awaits_response(connection: &ConnectionSample) -> bool {
+    connection.written > 0
+        && (connection.read == 0 || connection.sent_ago < connection.received_ago)
 }
 
 /// A busy client may have had several errors since the last sample.

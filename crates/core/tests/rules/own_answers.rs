@@ -64,6 +64,21 @@ fn an_error_counts_although_its_request_has_waited_for_several_samples() {
 }
 
 #[test]
+fn a_client_that_always_has_a_request_pending_is_reset_unless_a_backend_may_have_it() {
+    let sent_ago = std::time::Duration::from_millis(50);
+    let busy = |count| ConnectionSample { sent_ago, ..after(CLIENT, count, (80, 310)) };
+    assert_eq!(reset_at(busy, |_| Vec::new()), Some(1));
+
+    let request = |count| ConnectionSample { read: 0, ..after(2 + u64::from(count), 1, (0, 80)) };
+    assert_eq!(reset_at(busy, |count| vec![request(count)]), None);
+    assert_eq!(
+        reset_at(busy, |_| vec![request(0)]),
+        Some(1),
+        "an earlier request is not the client's"
+    );
+}
+
+#[test]
 fn a_stream_survives_its_start_and_a_message_inside_the_load_balancer() {
     let stream = |count| after(CLIENT, count, (306, 302));
     let new_connection = |count| Vec::from_iter((count > 0).then(|| after(2, count, (302, 306))));
