@@ -26,7 +26,7 @@ type Totals = BTreeMap<u64, (u64, u64)>;
 /// What is known about one client.
 #[derive(Clone, Copy, Debug)]
 struct Client {
-    /// The connection when it last had no pending request, and the number of that sample.
+    /// The connection when it was first seen or last judged, and the number of that sample.
     baseline: (ConnectionSample, u64),
     /// Whether the last exchange had a twin.
     was_relayed: bool,
@@ -83,7 +83,8 @@ impl OwnAnswers {
                     if is_steady && self.is_between_requests(&client, sample, &awaited) =>
                 {
                     let (start, number) = client.baseline;
-                    if sample.read == start.read || sample.written == start.written {
+                    let has_request = sample.read > start.read || !start.has_sent_last();
+                    if !has_request || sample.written == start.written {
                         Some(Client { baseline, ..client })
                     } else {
                         let traffic =

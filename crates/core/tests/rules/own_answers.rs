@@ -61,6 +61,9 @@ fn an_error_counts_although_its_request_has_waited_for_several_samples() {
         _ => after(CLIENT, 1, (80, 310)),
     };
     assert_eq!(reset_at(client, |_| Vec::new()), Some(4));
+
+    let first_seen_waiting = |count| client(count + 1);
+    assert_eq!(reset_at(first_seen_waiting, |_| Vec::new()), Some(3));
 }
 
 #[test]
