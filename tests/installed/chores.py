@@ -122,10 +122,10 @@ def roll_out(nodes: Nodes, name: str, site: str) -> None:
 
 
 def add_site(nodes: Nodes) -> None:
-    challenges, site = blocks("certificates.md", "Renewing with certbot", "nginx")
+    challenges, site = blocks("certificates.md", "Without the bridge", "nginx")
     roll_out(nodes, "challenges", challenges)
     for machine in nodes.in_order():
-        follow(machine, blocks("certificates.md", "Renewing with certbot", "sh")[0])
+        follow(machine, blocks("certificates.md", "Without the bridge", "sh")[0])
 
     roll_out(nodes, "shop", site)
     nodes.proofs["certificate"] = f'served=$({SERVED_SERIAL}); test "$served" = "$({STORED_SERIAL})"'
