@@ -172,7 +172,7 @@ def compare_mounts(cloud: Cloud, master: Machine, standby: Machine) -> None:
     def require_drift(unmounted: Machine) -> None:
         difference = f"missing container mount of /srv/sites is only on {unmounted.name}"
         wait("the difference", lambda: difference in master.shell(f"vipward diff {standby.name}"), 15)
-        wait("the drift", lambda: not status(standby)["reference"]["consistent"])
+        wait("the drift", lambda: status(standby)["reference"]["consistent"] is False)
         standby.shell("vipward wait --timeout 60s")
         require_text(master.shell("vipward switchover", succeeds=False), "--accept-drift")
         require_text(master.shell(f"vipward diff {standby.name}"), "same mounts")
@@ -182,7 +182,8 @@ def compare_mounts(cloud: Cloud, master: Machine, standby: Machine) -> None:
 
     # The master hides the compared file instead, which has the same effect.
     mount_sites(master, "/srv/sites:/sites", "/srv/other/shop.conf:/sites/shop.conf")
-    wait("equal nodes", lambda: status(standby)["reference"]["consistent"])
+    # The standby's sites are outside `consistency.files`, so nothing proves that the nodes are in sync.
+    wait("the drift to end", lambda: status(standby)["reference"]["consistent"] is None)
 
     standby.shell("podman kill edge; systemctl restart vipward")
     wait("the same digest without a container", lambda: status(standby)["digest"] == status(master)["digest"])
