@@ -45,7 +45,7 @@ def install(nodes: chores.Nodes, cloud: Cloud, *, pulls: bool) -> None:
         f"vipward init --nodes {first.instance},{second.instance} --witness {nodes.witness.instance} --region {REGION} "
         f"--vip elastic-ip={ALLOCATION},{','.join(PRIVATE_IPS)} --seamless --probe http://{ELASTIC_IP}/"
     )
-    first.write(CONFIG, first.read(CONFIG) + TIMING)
+    first.write(CONFIG, first.read(CONFIG) + TIMING + '\n[site]\nignore = ["pool:certbot"]\n')
     if pulls:
         keys = chores.blocks("sync.md", "Automatic repair", "toml")[0]
         first.shell(f"sed -i '/^applied/r /dev/stdin' {CONFIG}; grep -q ^repair {CONFIG}", keys)
