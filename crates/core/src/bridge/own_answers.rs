@@ -79,9 +79,7 @@ impl OwnAnswers {
             let baseline = (*sample, self.count);
 
             let client = match known {
-                Some(client)
-                    if is_steady && self.is_between_requests(&client, sample, &awaited) =>
-                {
+                Some(client) if is_steady && self.is_safe_to_reset(&client, sample, &awaited) => {
                     let (start, number) = client.baseline;
                     let has_request = sample.read > start.read || !start.has_sent_last();
                     if !has_request || sample.written == start.written {
@@ -116,8 +114,8 @@ impl OwnAnswers {
     }
 
     /// Whether no backend is working on a request of the client. If the lost servers drop packets, a busy client always has
-    /// its next request pending. That request is still inside the load balancer, unless an `awaited` connection has a new one.
-    fn is_between_requests(
+    /// its next request pending. That request has reached no backend, unless an `awaited` connection has carried a new one.
+    fn is_safe_to_reset(
         &self,
         client: &Client,
         sample: &ConnectionSample,
