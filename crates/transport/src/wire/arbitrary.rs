@@ -221,9 +221,9 @@ fn comparison(is_full: bool) -> vipward_core::ComparisonReport {
     if is_full { report } else { ComparisonReport::default() }
 }
 
-/// Free text, such as the reason for a failed check.
+/// Free text, such as the reason for a failed check. It has no character that the receiver would escape.
 fn free_text() -> impl Strategy<Value = Arc<str>> {
-    "\\PC{0,40}".prop_map(Into::into)
+    "[\\PC&&\\P{Zl}&&\\P{Zp}]{0,40}".prop_map(Into::into)
 }
 
 /// Generates an arbitrary heartbeat.
