@@ -4,8 +4,8 @@ from lab import QUIET_SECONDS, demand, hold_for, wait_until
 from records import now
 from scenarios import scenario
 from scenarios.consistency import (
-    AWAY_SECONDS, GATE, NEW, OLD, SITE, alarm, becomes, cleared, leads_with_its_files, nothing_lost, refused, stations, switches, votes_by_exception,
-    went_through_probation,
+    AWAY_SECONDS, GATE, NEW, OLD, PROBATION_SECONDS, SITE, alarm, becomes, cleared, leads_with_its_files, nothing_lost, refused, stations, switches,
+    votes_by_exception, went_through_probation,
 )  # fmt: skip
 
 
@@ -116,7 +116,7 @@ def all_at_once(lab):
     lab.stays_with(master)
 
 
-@scenario(42, "maintenance: the master hands over first, the last one stays, and it comes back by probation", **GATE)
+@scenario(42, "maintenance: the master hands over first, the last one stays, and its healthy time counts as probation", **GATE)
 def maintenance(lab):
     # Given a cluster that serves,
     master, standby = lab.start()
@@ -138,12 +138,14 @@ def maintenance(lab):
     becomes(master, "maintenance")
     hold_for(0.5, "it stays out", lambda: master.status()["standing"] == "maintenance")
     lab.unmoved(out, seconds=0.2)
-    # and when it is brought back after a while, it is on probation, and then ready.
-    wait_away(out)
+    # and when it has been healthy for as long as a probation lasts, it is ready at once.
+    hold_for(PROBATION_SECONDS + 1, "it stays out", lambda: master.status()["standing"] == "maintenance")
     back = now()
     done = master.command("maintenance", "off")
     demand(done.returncode == 0, f"maintenance off: exit {done.returncode}: {done.stderr}")
-    went_through_probation(master, back)
+    ready = wait_until("it is ready", lambda: master.journal("standing-changed", since=back, to="ready"))[0]
+    lasted = ready["boottime"] - master.journal("standing-changed", since=back, to="probation")[0]["boottime"]
+    demand(lasted < PROBATION_SECONDS - 0.01, f"{master} was on probation for {lasted:.2f} s")
     lab.unmoved(out, seconds=0.2)
     nothing_lost(lab, out)
     lab.healthy()

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::protocol::types::Timestamp;
+use vipward_faults::fault;
+
+use crate::protocol::types::{Digest, Standing, Timestamp};
 
 /// Why a rejoining node was away from the cluster. In either case, it must pass the configuration consistency check
 /// again.
@@ -38,7 +40,7 @@ impl Rejoin {
             began_at: now,
             quorum_at: None,
             standing_since: now,
-            probation: Probation { healthy_since: now, may_skip: true },
+            probation: Probation { healthy_since: now, may_skip: true, credit: None },
         }
     }
 
@@ -93,10 +95,18 @@ impl Rejoin {
         self.quorum_at
     }
 
-    /// Records that the node has entered an eligibility state.
-    pub(crate) fn record_standing(&mut self, now: Timestamp) {
+    /// Records that the node has entered the eligibility state `to`.
+    pub(crate) fn record_standing(&mut self, now: Timestamp, from: Standing, to: Standing) {
         self.standing_since = now;
         self.probation.restart(now);
+
+        let returns_from_maintenance = matches!(
+            (from, to),
+            (Standing::Maintenance, Standing::Joining) | (Standing::Joining, Standing::Probation)
+        );
+        if !returns_from_maintenance {
+            self.probation.forfeit_credit();
+        }
     }
 
     /// When the node entered its current eligibility state.
@@ -110,6 +120,15 @@ impl Rejoin {
 pub(crate) struct Probation {
     healthy_since: Timestamp,
     may_skip: bool,
+    credit: Option<Credit>,
+}
+
+/// A healthy period that began in maintenance mode, and has not been interrupted (rule: probation).
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+struct Credit {
+    since: Timestamp,
+    /// The configuration that the node has had throughout.
+    digest: Digest,
 }
 
 impl Probation {
@@ -118,14 +137,31 @@ impl Probation {
         self.healthy_since = now;
     }
 
-    /// When a period of this `length` ends, if the node stays healthy.
-    pub(crate) fn ends_at(&self, length: Duration) -> Timestamp {
-        self.healthy_since + length
+    /// Begins to count healthy time in maintenance mode, unless it is being counted already.
+    #[fault(MaintenanceEarnsNoCredit = ())]
+    pub(crate) fn earn_credit(&mut self, now: Timestamp, digest: Digest) {
+        self.credit.get_or_insert(Credit { since: now, digest });
     }
 
-    /// Requires the whole period, however short the absence was.
+    /// Whether time in maintenance mode counts, and the node had this configuration then.
+    #[fault(CreditSurvivesChange = self.credit.is_some())]
+    pub(crate) fn has_credit_for(&self, digest: Digest) -> bool {
+        self.credit.is_some_and(|credit| credit.digest == digest)
+    }
+
+    pub(crate) fn forfeit_credit(&mut self) {
+        self.credit = None;
+    }
+
+    /// When a period of this `length` ends, if the node stays healthy.
+    pub(crate) fn ends_at(&self, length: Duration) -> Timestamp {
+        self.credit.map_or(self.healthy_since, |credit| credit.since) + length
+    }
+
+    /// Requires the whole period, however short the absence was, and however healthy the node was in maintenance mode.
     pub(crate) fn require(&mut self) {
         self.may_skip = false;
+        self.forfeit_credit();
     }
 
     pub(crate) fn may_skip(&self) -> bool {

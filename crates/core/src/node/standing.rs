@@ -113,7 +113,7 @@ impl Node {
         out: &mut Vec<Output>,
     ) {
         let from = std::mem::replace(&mut self.shared.standing, to);
-        self.shared.rejoin.record_standing(now);
+        self.shared.rejoin.record_standing(now, from, to);
         self.shared.beat_now = true;
         if from == to {
             return;
@@ -170,6 +170,7 @@ impl Node {
             self.rejoin(now, Absence::Gap(gap.max(known)), reason, out);
         }
 
+        self.count_healthy_maintenance(now);
         match self.shared.standing {
             Standing::Maintenance => {}
             Standing::Joining => self.join(now, out),
@@ -311,6 +312,29 @@ impl Node {
         } else if self.probation_ends_at() <= now {
             let reason = "up to date and healthy throughout probation";
             self.change_standing(now, Standing::Ready, reason, out);
+        }
+    }
+
+    /// Counts the time for which a node in maintenance mode meets the conditions of probation with unchanged files
+    /// (rule: probation). Also runs before each input, so that a late message cannot hide a time without quorum.
+    #[fault(UnhealthyMaintenanceCounts: is_fit = true)]
+    pub(super) fn count_healthy_maintenance(&mut self, now: Timestamp) {
+        let (digest, is_in_maintenance) =
+            (self.shared.digest(), self.shared.standing == Standing::Maintenance);
+        if !self.shared.rejoin.probation.has_credit_for(digest) {
+            self.shared.rejoin.probation.forfeit_credit();
+            if !is_in_maintenance {
+                return;
+            }
+        }
+
+        let is_fit = self.shared.assessment().is_up_to_date
+            && self.is_healthy_with_quorum(now)
+            && now.since(self.shared.answered_at()) <= self.shared.grace();
+        if !is_fit {
+            self.shared.rejoin.probation.forfeit_credit();
+        } else if is_in_maintenance {
+            self.shared.rejoin.probation.earn_credit(now, digest);
         }
     }
 

@@ -37,6 +37,7 @@ impl StepTask {
 const TASKS_BEFORE_INPUT: &[StepTask] = &[
     StepTask::at(Node::leases_end_at, Node::end_leases),
     StepTask::at(Node::rejoin_deadline, Node::rejoin_if_isolated),
+    StepTask::after_each_step(|node, now, _| node.count_healthy_maintenance(now)),
 ];
 
 /// Tasks that run after every input.

@@ -254,3 +254,120 @@ fn former_master_is_reelected_without_probation_after_all_nodes_were_isolated() 
     assert_eq!((net.standing(A), net.standing(B)), (Standing::Ready, Standing::Probation));
     assert_eq!(net.moves, []);
 }
+
+fn fail_check_once(rig: &mut Rig) {
+    for passed in [false, true] {
+        rig.input(Input::CheckResult { check: CheckId(0), passed });
+    }
+}
+
+/// A standby with a fatal check, which has just entered maintenance mode.
+fn in_maintenance() -> Rig {
+    let config = with(config(B), |config| {
+        let (name, effect) = ("nginx".into(), CheckEffect::Fatal);
+        config.checks.push(CheckConfig { name, rise: 1, fall: 1, effect, groups: Vec::new() });
+    });
+    let mut rig = rejoined(config, OURS);
+    rig.input(Input::CheckResult { check: CheckId(0), passed: true });
+    seconds_until_ready(&mut rig);
+    set_maintenance(&mut rig, true);
+    rig
+}
+
+fn set_maintenance(rig: &mut Rig, on: bool) {
+    rig.input(Input::Maintenance { id: OperatorId(1), node: B, on });
+}
+
+fn run_for(rig: &mut Rig, seconds: u64) {
+    let until = rig.now + millis(seconds * 1_000);
+    beat_from_peers_until(rig, until, OURS);
+}
+
+#[track_caller]
+fn assert_ready_after(rig: &mut Rig, seconds: u64, case: &str) {
+    let waited = seconds_until_ready(rig);
+    assert!(waited.abs_diff(seconds) <= 2, "{case}: ready after {waited} s, not {seconds} s");
+}
+
+fn seconds_until_ready(rig: &mut Rig) -> u64 {
+    let began = rig.now;
+    while standing(rig) != Standing::Ready {
+        assert!(rig.now.since(began) < millis(100_000), "{}", reason(rig));
+        run_for(rig, 1);
+    }
+    rig.now.since(began).as_secs()
+}
+
+#[test]
+fn healthy_time_in_maintenance_counts_towards_probation() {
+    for (healthy, left) in [(20, 10), (35, 0), (600, 0)] {
+        let mut rig = in_maintenance();
+        run_for(&mut rig, healthy);
+        set_maintenance(&mut rig, false);
+        assert_ready_after(&mut rig, left, &format!("{healthy} s in maintenance"));
+    }
+}
+
+#[test]
+fn only_the_time_in_maintenance_since_the_last_incident_counts_towards_probation() {
+    fn freeze(rig: &mut Rig) {
+        rig.sleep(LEASE * 2);
+        beat_from_peers(rig, OURS);
+    }
+    for (case, incident) in [("check", fail_check_once as fn(&mut Rig)), ("freeze", freeze)] {
+        let mut rig = in_maintenance();
+        run_for(&mut rig, 60);
+        incident(&mut rig);
+        run_for(&mut rig, 10);
+        set_maintenance(&mut rig, false);
+        assert_ready_after(&mut rig, 20, case);
+    }
+}
+
+#[test]
+fn failed_check_during_probation_cancels_the_time_in_maintenance() {
+    let mut rig = in_maintenance();
+    run_for(&mut rig, 20);
+    set_maintenance(&mut rig, false);
+    run_for(&mut rig, 3);
+    fail_check_once(&mut rig);
+    assert_ready_after(&mut rig, 30, "after the failure");
+}
+
+#[test]
+fn time_in_maintenance_counts_only_since_the_files_changed() {
+    let maintenance = |on| Input::Maintenance { id: OperatorId(1), node: B, on };
+    for changes_in_maintenance in [true, false] {
+        let mut net = Net::settled();
+        net.input(B, maintenance(true));
+        net.run(H * 20);
+
+        // Only this node gets the change, so it stays up to date. Either way, 10 s count afterwards.
+        if changes_in_maintenance {
+            net.reload(B, OTHER);
+            net.run(H * 10);
+            net.input(B, maintenance(false));
+        } else {
+            net.input(B, maintenance(false));
+            net.run(H * 7);
+            net.reload(B, OTHER);
+            net.run(H * 3);
+        }
+
+        net.run(H * 17);
+        assert_eq!(net.standing(B), Standing::Probation, "{changes_in_maintenance}");
+        net.run(H * 7);
+        assert_eq!(net.standing(B), Standing::Ready, "{changes_in_maintenance}");
+    }
+}
+
+#[test]
+fn time_in_maintenance_does_not_shorten_a_later_probation() {
+    let mut rig = in_maintenance();
+    run_for(&mut rig, 60);
+    set_maintenance(&mut rig, false);
+    seconds_until_ready(&mut rig);
+
+    rig.pass(millis(20_000));
+    assert_ready_after(&mut rig, 30, "after a partition");
+}
