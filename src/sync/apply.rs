@@ -13,6 +13,7 @@ use super::objections::Consent;
 use super::proposal::Proposal;
 use super::records::{Records, Reloads};
 use super::report::Outcome;
+use super::undo;
 
 pub(super) const INTERRUPTED: &str = "the sync was interrupted";
 
@@ -109,6 +110,10 @@ impl Transaction<'_> {
             return self.fail(error, swapped.rollback().unwrap_or_default()).await;
         }
 
+        let has_changes = proposal.preview.contents().next().is_some();
+        let result = (has_changes && proposal.covers_files)
+            .then(|| undo::file_digests(&proposal.scan_settings, &self.records.directory));
+
         let (backup, cleanup) = match swapped.commit() {
             Ok(CommitOutcome::Complete { backup }) => (backup, self.records.mark_finished()),
             Ok(CommitOutcome::CleanupPending(error)) => (None, Err(error.into())),
@@ -116,6 +121,9 @@ impl Transaction<'_> {
         };
         if let Err(error) = cleanup {
             warn(&format!("{error}; finish the cleanup with `sudo vipward sync --recover`"));
+        }
+        if let Some(Err(error)) = result.map(|files| self.records.save_result(&files)) {
+            warn(&format!("{error:#}; `sudo vipward sync --undo` may refuse to undo this sync"));
         }
         Ok(backup)
     }

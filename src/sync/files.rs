@@ -7,10 +7,17 @@ use anyhow::Result;
 use vipward_admin::api::SyncManifests;
 use vipward_discovery::Files;
 use vipward_manifest::pull::{Plan, PullContext};
-use vipward_manifest::{Difference, EntryName, Manifest, Patterns, compare};
+use vipward_manifest::{
+    Difference, EntryName, ExternalInputs, Manifest, Patterns, Scanner, Settings, compare,
+};
 use vipward_sys::terminal::printable;
 
 use crate::site::file_list;
+
+/// This process's own scan of the compared files on disk. Blocks.
+pub(super) fn scan(settings: &Settings) -> Manifest {
+    Scanner::new(Settings { applied: None, ..settings.clone() }).scan(&ExternalInputs::default())
+}
 
 /// The differences on disk that the daemons see. Files that neither daemon can read are compared by their metadata.
 pub(super) fn differences(manifests: &SyncManifests) -> Vec<Difference> {

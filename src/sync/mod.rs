@@ -4,6 +4,7 @@
 //!  proposal ──> report (diff, consent) ──> apply: swap, test, reload, commit or roll back
 //!    ├─ settings, toml_patch: the new vipward.toml        └─ records: lock, rollback record, recovery guard
 //!    ├─ files: the compared files that can be copied
+//!    ├─ undo: instead of a peer's files, those that the last sync replaced
 //!    ├─ objections: why an unattended sync refuses the source
 //!    └─ balancer: the test and reload commands
 //! ```
@@ -13,7 +14,7 @@
 //!
 //! These rules hold even if the daemon is compromised:
 //!
-//! - `sync` creates no setuid or setgid file, and no link to a path outside the patterns.
+//! - `sync` copies no setuid or setgid file, and no link to a path outside the patterns.
 //! - A discovered program runs as the user of its process. `consistency.commands` run only in the daemon.
 //! - The sync that installs changed patterns and commands does not use them. A peer cannot set node-local keys.
 //! - Each file is fetched once. The diff is computed from the bytes that will be written, and escapes control
@@ -32,6 +33,7 @@ mod report;
 mod settings;
 mod toml_patch;
 mod trust;
+mod undo;
 
 pub(crate) use apply::{apply, recover};
 pub(crate) use objections::Consent;

@@ -1,6 +1,6 @@
 //! Works out everything that a sync would do, without changing anything.
 
-use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
@@ -9,7 +9,7 @@ use vipward_config::Repair;
 use vipward_core::ChangedSide;
 use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings};
 use vipward_manifest::pull::{Plan, Preview, PullContext};
-use vipward_manifest::{EntryName, ExternalInputs, Hash, Manifest, Scanner};
+use vipward_manifest::{EntryName, Hash, Manifest};
 
 use super::balancer::{Balancer, running_instance};
 use super::objections::{SourceFailure, UnloadedEdits};
@@ -22,10 +22,13 @@ use crate::site::unlisted_inputs::unequal_inputs;
 
 /// The changes for which the operator's consent is requested.
 pub(crate) struct Proposal {
-    node: String,
+    pub(super) node: String,
+    /// The source of the files. For an undo, that is this node.
     pub(super) from: String,
     /// False if either node is a witness, which has only `vipward.toml`.
-    covers_files: bool,
+    pub(super) covers_files: bool,
+    /// The settings with which the compared files are found.
+    pub(super) scan_settings: Arc<vipward_manifest::Settings>,
     pub(super) preview: Preview,
     /// The load balancer, if it must be reloaded.
     pub(super) balancer: Option<Balancer>,
@@ -69,6 +72,7 @@ impl Proposal {
 
         let context =
             Settings::new(&local.config, me).pull_context(peer, records.directory.clone())?;
+        let scan_settings = Arc::clone(&context.settings);
         let (mut preview, balancer) = match covers_files {
             true => source.files(local, &new, context, report).await?,
             false => (no_files(context)?, None),
@@ -79,8 +83,7 @@ impl Proposal {
 
         report.changes = preview.diff(&status.node, &from).entries;
         report.command_changes = local.command_changes(&new);
-        report.commands = balancer.iter().flat_map(Balancer::commands).collect();
-        report.commands.extend(reloads_daemon.then(|| "vipward reload".to_owned()));
+        report.commands = commands(balancer.as_ref(), reloads_daemon);
 
         let pulls = |file: &LocalFile| file.config.consistency.repair != Repair::Off;
         if pulls(&new) && !pulls(local) && !own_node.witness {
@@ -98,14 +101,15 @@ impl Proposal {
         if !report.changes.is_empty() {
             report.warnings.extend(overwrite_warning(&status, &from));
         }
-        if !report.commands.is_empty() && status.groups.iter().any(|group| group.role == "master") {
-            report.warnings.push("this node is a master, so the changes affect clients".to_owned());
+        if !report.commands.is_empty() {
+            report.warnings.extend(master_warning(&status));
         }
 
         Ok(Self {
             node: status.node,
             from,
             covers_files,
+            scan_settings,
             preview,
             balancer,
             reloads_daemon,
@@ -145,6 +149,17 @@ impl Proposal {
         }
         Ok(())
     }
+}
+
+/// The commands that test and load the changes, as text for the operator.
+pub(super) fn commands(balancer: Option<&Balancer>, reloads_daemon: bool) -> Vec<String> {
+    let of_daemon = reloads_daemon.then(|| "vipward reload".to_owned());
+    balancer.into_iter().flat_map(Balancer::commands).chain(of_daemon).collect()
+}
+
+pub(super) fn master_warning(status: &StatusDocument) -> Option<String> {
+    let is_master = status.groups.iter().any(|group| group.role == "master");
+    is_master.then(|| "this node is a master, so the changes affect clients".to_owned())
 }
 
 /// Warns unless the history shows that this node has no change of its own. A witness keeps no history.
@@ -240,8 +255,7 @@ impl<'a> Source<'a> {
             return Ok((no_files(context)?, None));
         }
 
-        let settings = vipward_manifest::Settings { applied: None, ..(*context.settings).clone() };
-        let scanned = Scanner::new(settings).scan(&ExternalInputs::default());
+        let scanned = files::scan(&context.settings);
         let (plan, omitted) =
             files::plan(scanned, &self.manifests, &context, &local.path, self.name)?;
         let is_whole = omitted.is_empty();
@@ -288,14 +302,7 @@ impl<'a> Source<'a> {
             preview.add(&self.content(item.name, item.digest).await?)?;
         }
 
-        for root in preview.roots() {
-            trust::require_closed_to_daemon(Path::new(&root))?;
-            if let Some(container) =
-                instance.as_ref().and_then(|instance| instance.container.as_ref())
-            {
-                trust::require_closed_to_container(Path::new(&root), container)?;
-            }
-        }
+        trust::require_safe_staging(&preview, instance.as_ref())?;
         Ok((preview, Some(balancer)))
     }
 }
@@ -326,7 +333,10 @@ fn no_files(context: PullContext) -> Result<Preview> {
     Ok(Preview::new(plan, context))
 }
 
-async fn request<T: DeserializeOwned>(client: &Client, request: SyncRequest) -> Result<T> {
+pub(super) async fn request<T: DeserializeOwned>(
+    client: &Client,
+    request: SyncRequest,
+) -> Result<T> {
     serde_json::from_slice(&client.sync(&request).await?)
         .context("the daemon's response is invalid")
 }

@@ -1,6 +1,7 @@
 //! What a sync needs to be rolled back after its process has died: a directory of root's, and a guard process.
 
 use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -13,12 +14,14 @@ use serde::{Deserialize, Serialize};
 use super::balancer::Balancer;
 use super::paths;
 use super::trust;
+use super::undo::FileDigests;
 
 /// The daemon's user can find out whether a sync is unfinished, but can read nothing.
 const DIRECTORY_MODE: u32 = 0o711;
 /// A killed sync can release its lock slightly after its guard has started.
 const LOCK_ATTEMPTS: u32 = 20;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
+const RESULT: &str = "result.json";
 
 /// The directory with the rollback record and the replaced files.
 pub(crate) struct Records {
@@ -95,6 +98,25 @@ impl Records {
     pub(super) fn mark_finished(&self) -> Result<()> {
         fs::remove_file(self.file())
             .with_context(|| format!("cannot remove {}", self.file().display()))
+    }
+
+    /// Stores the compared files as a sync has left them, so that an undo can detect any later change.
+    pub(super) fn save_result(&self, files: &FileDigests) -> Result<()> {
+        let path = self.directory.join(RESULT);
+        vipward_sys::file::replace(&path, &serde_json::to_vec(files)?, 0o600)
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Returns what [`Self::save_result`] has stored last.
+    pub(super) fn load_result(&self) -> Result<Option<FileDigests>> {
+        let path = self.directory.join(RESULT);
+        let cannot_read = || format!("cannot read {}", path.display());
+        match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            text => {
+                serde_json::from_slice(&text.with_context(cannot_read)?).with_context(cannot_read)
+            }
+        }
     }
 
     fn file(&self) -> PathBuf {

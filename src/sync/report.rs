@@ -17,6 +17,8 @@ pub(crate) enum Outcome {
     DryRun,
     /// The nodes match now.
     Synced,
+    /// The files from before the last sync are back.
+    Undone,
     /// No difference remains in the compared files, but some files could not be compared, or may differ on purpose.
     Unknown,
     /// Differences remain that the sync could not copy.
@@ -45,6 +47,16 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// The outcome of an undo that has been applied.
+    pub(crate) fn conclusion_of_undo(&self) -> (Outcome, String) {
+        let node = &self.node;
+        let message = format!(
+            "{node} has its files from before the last sync; to copy them to a different node, run \
+             `sudo vipward sync --from {node}` there"
+        );
+        (Outcome::Undone, message)
+    }
+
     /// The outcome of a sync that has not failed.
     pub(crate) fn conclusion(&self) -> (Outcome, String) {
         let Self { node, from, .. } = self;

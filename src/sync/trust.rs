@@ -5,7 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use vipward_discovery::Container;
+use vipward_discovery::{Balancer as Instance, Container};
+use vipward_manifest::pull::Preview;
 use vipward_sys::accounts::Accounts;
 use vipward_sys::quoting::shell_word;
 
@@ -32,9 +33,20 @@ pub(super) fn require_exclusive(path: &Path) -> Result<()> {
     )
 }
 
+/// Fails if the daemon or the load balancer's container could tamper with the files that `preview` would stage.
+pub(super) fn require_safe_staging(preview: &Preview, instance: Option<&Instance>) -> Result<()> {
+    for root in preview.roots() {
+        require_closed_to_daemon(Path::new(&root))?;
+        if let Some(container) = instance.and_then(|instance| instance.container.as_ref()) {
+            require_closed_to_container(Path::new(&root), container)?;
+        }
+    }
+    Ok(())
+}
+
 /// Fails if the daemon's user could redirect `directory`, or replace a staging directory in it. Other owners, such as a
 /// deployment user, control the load balancer's configuration anyway.
-pub(super) fn require_closed_to_daemon(directory: &Path) -> Result<()> {
+fn require_closed_to_daemon(directory: &Path) -> Result<()> {
     if !directory.exists() {
         bail!(
             "the directory {} does not exist; create it, and repeat this command",
@@ -55,7 +67,7 @@ pub(super) fn require_closed_to_daemon(directory: &Path) -> Result<()> {
 }
 
 /// Fails if the container could replace `directory` with a link while the sync is running.
-pub(super) fn require_closed_to_container(directory: &Path, container: &Container) -> Result<()> {
+fn require_closed_to_container(directory: &Path, container: &Container) -> Result<()> {
     let parent = directory.parent().unwrap_or(directory);
     match container.volumes().find(|mount| mount.is_writable && parent.starts_with(&mount.source)) {
         None => Ok(()),

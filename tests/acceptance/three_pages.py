@@ -48,9 +48,15 @@ def require_output(page, words, screen):
     require_lines(blocks(page, "text", words)[0], screen)
 
 
-def deploy(site, name, text, place, code=0):
-    site.machines[name].write("srv/new/nginx.conf", text)
-    return follow(site, DEPLOY, f"# on the {place}", name, code=code)
+def change_standby(site, text, code=0):
+    site.machines["lb-a"].write("srv/new/nginx.conf", text)
+    return follow(site, DEPLOY, "# on the standby", "lb-a", code=code)
+
+
+def deploy(site, version):
+    require_output(DEPLOY, "safe to continue", change_standby(site, nginx_conf(version)))
+    require_output(DEPLOY, "safe to continue", follow(site, DEPLOY, "# on the master", "lb-b", {"[y/N]": "y"}))
+    wait_until("the new site", lambda: site.client.steady_server(1) == f"lb-b{version}")
 
 
 def install(site):
@@ -66,15 +72,17 @@ def deploy_changes(site):
     started = time.monotonic()
     require_output(DEPLOY, "OK: ", follow(site, DEPLOY, "vipward status", "lb-a"))
 
-    require_output(DEPLOY, "502", deploy(site, "lb-a", nginx_conf("-bad", WRONG_PORT), "standby", code=1))
-    require_output(DEPLOY, "[y/N]", follow(site, DEPLOY, "vipward sync", "lb-a", {"[y/N]": "y"}))
+    require_output(DEPLOY, "502", change_standby(site, nginx_conf("-bad", WRONG_PORT), code=1))
+    require_output(DEPLOY, "[y/N]", follow(site, DEPLOY, "vipward sync    # on the standby", "lb-a", {"[y/N]": "y"}))
 
-    for name, place in (("lb-a", "standby"), ("lb-b", "master")):
-        require_output(DEPLOY, "safe to continue", deploy(site, name, nginx_conf("-v2"), place))
-    wait_until("the new site", lambda: site.client.steady_server(1) == "lb-b-v2")
+    deploy(site, "-v2")
+    deploy(site, "-regretted")
+    for name in ("lb-b", "lb-a"):
+        follow(site, DEPLOY, f"# on {name}", name, {"[y/N]": "y"})
+    wait_until("the earlier site", lambda: site.client.steady_server(1) == "lb-b-v2")
 
     seen = {sample.server for sample in site.client.samples(started)}
-    demand(seen == {"lb-b", "lb-b-v2"}, f"clients have seen {seen}")
+    demand(seen == {"lb-b", "lb-b-v2", "lb-b-regretted"}, f"clients have seen {seen}")
 
 
 def add_webhook(site, chat):

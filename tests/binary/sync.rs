@@ -110,3 +110,36 @@ fn a_setting_that_requires_a_restart_is_refused_with_its_procedure() {
     assert_eq!(config(&cluster, 1), before);
     assert!(cluster.journal(1).iter().all(|it| it["event"] != "reload-refused"));
 }
+
+#[test]
+fn an_undo_restores_the_settings_once_and_only_while_they_are_unchanged() {
+    let mut cluster = Cluster::settled();
+    let refusal = |cluster: &Cluster| sync(cluster, 0, &["--undo", "--yes"]).exits(1).stderr;
+    assert!(refusal(&cluster).contains("no sync has changed a file"));
+
+    let before = config(&cluster, 0);
+    cluster.plan.config = cluster.plan.config.replace("lb-b = 100", "lb-b = 110");
+    cluster.plan.file(1);
+    cluster.ask(1, &["reload"]).exits(0);
+    sync(&cluster, 0, &["--from", "lb-b", "--yes"]).exits(0);
+    let synced = config(&cluster, 0);
+
+    fs::write(config_path(&cluster, 0), format!("{synced}# a later edit\n")).unwrap();
+    assert!(refusal(&cluster).contains("has changed since the last sync"));
+    fs::write(config_path(&cluster, 0), &synced).unwrap();
+
+    let shown = sync(&cluster, 0, &["--undo", "--dry-run"]).exits(0).stdout;
+    assert!(shown.contains("+priority = { lb-a = 200, lb-b = 100 }"), "{shown}");
+    assert!(sync(&cluster, 0, &["--undo"]).exits(1).stderr.contains("--yes"));
+    assert_eq!(config(&cluster, 0), synced);
+
+    let report = sync(&cluster, 0, &["--undo", "--yes", "--json"]).exits(0).json();
+    assert_eq!(report["outcome"], "undone");
+    assert_eq!(config(&cluster, 0), before);
+    assert!(refusal(&cluster).contains("already been undone"));
+
+    // The daemon has loaded the restored file, so the standby can copy it.
+    assert_eq!(sync(&cluster, 1, &["--yes", "--json"]).exits(0).json()["outcome"], "synced");
+    assert!(config(&cluster, 1).contains("lb-b = 100"));
+    cluster.assert_undisturbed();
+}

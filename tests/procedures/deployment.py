@@ -82,13 +82,13 @@ def deploy(image: str) -> None:
             # An operator may also omit `wait`.
             follow(standby, trial.replace("sudo vipward wait\n", ""), WRONG_CERTIFICATE, succeeds=False)
 
-            for machine in (standby, master):
-                follow(machine, normal, replace(current, version="v2"))
+            follow(standby, normal, replace(current, version="v2"))
+            master.shell(copy_from(standby))
             wait("the new site", lambda: client.steady_server(1) == "lb-a v2")
 
             follow(standby, trial, replace(current, version="v3"))
             wait("the trial", lambda: client.steady_server(1) == "lb-b v3")
-            follow(master, normal, replace(current, version="v3"))
+            master.shell("vipward sync --yes")
 
         seen = {sample.server for sample in client.samples() if sample.server}
         require(seen == {"lb-a v1", "lb-a v2", "lb-b v3"}, f"clients have seen {seen}")
@@ -100,6 +100,12 @@ def deploy(image: str) -> None:
 def procedure(page: str) -> str:
     """The page's first block that installs the new file, without its comments."""
     return re.sub(r" +# on .*", "", next(block for block in blocks(page, "sh") if "new/nginx.conf" in block))
+
+
+def copy_from(standby: Machine) -> str:
+    """The guide's commands for the master, which do not ask."""
+    block = next(block for block in blocks("docs/deploy.md", "sh") if "# on the master" in block)
+    return re.sub(r" +# on .*", "", block).replace("--from lb-a", f"--from {standby.name} --yes")
 
 
 def install(nodes: dict[str, Machine], backend: Machine, cloud: Cloud, release: Release) -> None:

@@ -210,6 +210,40 @@ def the_standby_is_ready_after_a_sync_and_its_probation(cluster: Cluster) -> Non
     cluster.run("vipward sync --json", '"outcome":"unchanged"')
 
 
+def a_deployment_is_copied_to_the_master_and_undone(cluster: Cluster) -> None:
+    master, standby, added = cluster.master, cluster.standby, f"/etc/{cluster.balancer}/added"
+
+    def wait_for_clients(version: int) -> None:
+        wait(f"version {version}", lambda: cluster.client.steady_server(1) == f"{master.name} v{version}")
+
+    def require_refusal(reason: str) -> None:
+        output = master.shell("vipward sync --undo --yes", succeeds=False)
+        require(reason in output, f"the refusal lacks {reason!r}:\n{output}")
+
+    cluster.run(
+        f"sed -i 's/ v2\"/ v9\"/' {cluster.site}; touch {added}; sleep 0.1; systemctl reload {cluster.balancer}"
+    )
+    cluster.run("vipward wait --timeout 30s")
+    master.shell(f"vipward sync --from {standby.name} --yes; vipward wait --timeout 30s")
+    wait_for_clients(9)
+
+    # The sync has not touched this file.
+    master.shell(f"touch {added}-later")
+    require_refusal(f"changed since the last sync: {added}-later")
+    master.shell(f"rm {added}-later")
+
+    # Without this certificate, which is not compared, nginx rejects any version of the files.
+    master.shell("mv /etc/nginx/ssl/new.pem /run")
+    require_refusal(RESTORED)
+    master.shell(f"mv /run/new.pem /etc/nginx/ssl; grep -q ' v9' {cluster.site}")
+
+    master.shell(f"vipward sync --undo --yes; test ! -e {added}; vipward wait --timeout 30s")
+    wait_for_clients(2)
+    require_refusal("already been undone")
+    cluster.run(f"vipward sync --from {master.name} --yes; vipward wait --timeout 30s", "now matches")
+    wait_for_version(cluster, 2)
+
+
 def a_witness_gets_only_the_settings(cluster: Cluster) -> None:
     witness = cluster.machines["witness"]
     witness.shell("vipward sync --yes")
@@ -432,6 +466,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         a_restarted_daemon_ignores_files_that_are_rolled_back,
         a_power_failure_is_rolled_back_at_the_next_boot,
         the_standby_is_ready_after_a_sync_and_its_probation,
+        a_deployment_is_copied_to_the_master_and_undone,
         a_witness_gets_only_the_settings,
         a_new_hook_needs_a_second_answer,
         no_file_is_installed_until_a_private_key_has_been_copied,

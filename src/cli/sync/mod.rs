@@ -15,6 +15,9 @@ pub(super) struct SyncArgs {
     /// The node to copy from. Default: the master of the first group.
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
+    /// Restore the files from before the last sync on this node. Refuses if the files have changed since.
+    #[arg(long, conflicts_with_all = ["from", "accept_commands"])]
+    undo: bool,
     /// Apply the changes without asking. Refuses a source that alone fails a check, or whose load balancer has not loaded
     /// its files.
     #[arg(long, short)]
@@ -29,7 +32,7 @@ pub(super) struct SyncArgs {
     #[arg(long)]
     json: bool,
     /// Only roll back a sync that did not finish. The systemd unit runs this before it starts the daemon.
-    #[arg(long, conflicts_with_all = ["from", "yes", "accept_commands", "dry_run", "json"])]
+    #[arg(long, conflicts_with_all = ["from", "undo", "yes", "accept_commands", "dry_run", "json"])]
     recover: bool,
     /// The configuration file of the running daemon.
     #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
@@ -57,8 +60,10 @@ async fn run(args: &SyncArgs, report: &mut Report) -> Result<(Outcome, String)> 
     let _lock = (!args.dry_run).then(|| records.lock()).transpose()?;
     records.require_finished()?;
 
-    let proposal =
-        Proposal::prepare(&client, &local, args.from.as_deref(), &records, report).await?;
+    let proposal = match args.undo {
+        true => Proposal::undo(&client, &local, &records, report).await?,
+        false => Proposal::prepare(&client, &local, args.from.as_deref(), &records, report).await?,
+    };
     if !args.json {
         report.show()?;
     }
@@ -77,6 +82,9 @@ async fn run(args: &SyncArgs, report: &mut Report) -> Result<(Outcome, String)> 
         }
     }
 
+    if args.undo {
+        return Ok(report.conclusion_of_undo());
+    }
     proposal.verify(&client, report).await?;
     Ok(report.conclusion())
 }

@@ -61,7 +61,10 @@ impl Report {
             return Ok(Consent::Unattended);
         }
 
-        confirm(&format!("Apply these changes from {} to {}?", self.from, self.node))?;
+        confirm(&match args.undo {
+            true => format!("Undo the last sync on {} with these changes?", self.node),
+            false => format!("Apply these changes from {} to {}?", self.from, self.node),
+        })?;
         if needs_second {
             confirm(
                 "The changed commands and patterns decide what runs on this node, also as root. Accept them?",

@@ -30,7 +30,7 @@ pub enum SyncRequest {
     Begin,
     /// End the suspension.
     End {
-        /// The node whose configuration was applied, or `None` after a rollback.
+        /// The node whose configuration was applied, which is this node after an undo. `None` after a rollback.
         applied_from: Option<String>,
     },
 }

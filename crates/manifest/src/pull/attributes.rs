@@ -29,6 +29,7 @@ const CHECKSUMS: [&[u8]; 2] = [b"security.ima", b"security.evm"];
 const MAX_SIZE: usize = 64 << 10;
 
 /// The values of extended attributes, by name.
+#[derive(Clone)]
 pub(super) struct Attributes(BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Attributes {

@@ -4,7 +4,7 @@
 //!   pull/backups/0007-20270314T091500Z/files/etc/nginx/nginx.conf
 //!   pull/backups/0007-20270314T091500Z/changes.json
 //!   pull/previous -> backups/0007-20270314T091500Z
-//!   pull/changes.json     the last pull's changes, even if it only added files
+//!   pull/changes.json     the changes of the last pull that had any, even if it only added files
 //! ```
 //!
 //! The serial number orders the backups, because the clock can be set back.
@@ -21,7 +21,7 @@ use jiff::Timestamp;
 
 use super::attributes::Attributes;
 use super::crash_point::step;
-use super::location::Identity;
+use super::location::{FileLocation, Identity};
 use super::plan::MAX_FILE_SIZE;
 use super::record::{RecordStore, Step, ignore_missing};
 use super::undo::open_beside;
@@ -38,6 +38,10 @@ const CHANGES: &str = "changes.json";
 /// Saves the files that a committed pull has replaced or removed. Returns the backup's directory, or `None` if there
 /// are no such files. The call can be interrupted at any point and repeated.
 pub(super) fn save(store: &RecordStore, steps: &[Step]) -> io::Result<Option<PathBuf>> {
+    if steps.is_empty() {
+        return Ok(None);
+    }
+
     let changes = serde_json::to_vec_pretty(steps)?;
     step();
     fs::write(store.path(CHANGES), &changes)?;
@@ -65,6 +69,22 @@ pub(super) fn save(store: &RecordStore, steps: &[Step]) -> io::Result<Option<Pat
         fs::remove_dir_all(store.path(expired))?;
     }
     Ok(Some(store.path(backup)))
+}
+
+/// The changes of the last pull that had any.
+pub(super) fn last_changes(store: &RecordStore) -> io::Result<Vec<Step>> {
+    match fs::read(store.path(CHANGES)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        text => Ok(serde_json::from_slice(&text?)?),
+    }
+}
+
+/// Where the newest backup has its copy of the file at `place`.
+pub(super) fn copy_of(store: &RecordStore, place: &FileLocation) -> FileLocation {
+    FileLocation {
+        root: format!("{}/files{}", store.path(NEWEST).display(), place.root),
+        ..place.clone()
+    }
 }
 
 /// The serial numbers of the backups and their paths in the store, oldest first.

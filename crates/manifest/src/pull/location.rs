@@ -127,6 +127,16 @@ impl Identity {
         }
     }
 
+    /// Whether both have the same content or link target.
+    pub(super) fn has_content_of(&self, other: &Self) -> bool {
+        self.digest == other.digest && self.is_link() == other.is_link()
+    }
+
+    /// Whether both have the same content, mode and owner, even if one has been written again.
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+        self.has_content_of(other) && (self.mode, self.owner) == (other.mode, other.owner)
+    }
+
     pub(super) fn permissions(&self) -> u32 {
         self.mode & 0o7777
     }

@@ -11,6 +11,7 @@
 //!
 //! This module neither runs programs nor contacts peers. Between the stages, the caller fetches contents and runs
 //! commands, on a thread that may block. If an operator reviews the changes, [`Preview`] takes the place of [`Staging`].
+//! [`Preview::restoration`] reverses the last pull, through the same stages.
 //!
 //! - **Staging**: new files are written to `.vipward-pull` in each pattern's fixed directory, so that a rename
 //!   installs them. The state directory is unsuitable: on most machines it is a different file system or mount.
@@ -31,6 +32,7 @@ mod merge;
 mod plan;
 mod preview;
 mod record;
+mod restoration;
 mod stage;
 mod swap;
 mod transaction;
@@ -114,5 +116,7 @@ mod kill_tests;
 mod plan_tests;
 #[cfg(test)]
 mod property_tests;
+#[cfg(test)]
+mod restoration_tests;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use vipward_sys::accounts::Accounts;
 use vipward_sys::terminal::printable;
@@ -14,7 +14,7 @@ use super::plan::{Action, Change, MAX_FILE_SIZE, Plan, PullItem};
 use super::record::Step;
 use super::stage::{self, PullContext, Staged};
 use super::transaction::{Transaction, unreachable};
-use super::{PullError, changed_meanwhile};
+use super::{PullError, changed_meanwhile, restoration};
 use crate::{
     Contents, DiffDocument, DiffNodes, Difference, DifferenceKind, EntryDiff, EntryName, Manifest,
     Rules, unified,
@@ -26,18 +26,27 @@ pub struct Preview {
     files: Vec<FileChange>,
     context: PullContext,
     accounts: Accounts,
+    is_restoration: bool,
 }
 
-struct FileChange {
-    place: FileLocation,
+pub(super) struct FileChange {
+    pub(super) place: FileLocation,
     /// The current file or link, with its content or target.
-    old: Option<(Identity, Vec<u8>)>,
-    new: Option<NewVersion>,
+    pub(super) old: Option<(Identity, Vec<u8>)>,
+    pub(super) new: Option<NewVersion>,
 }
 
-enum NewVersion {
-    File { content: Vec<u8>, mode: u32, owner: (u32, u32) },
-    Link { target: String },
+pub(super) enum NewVersion {
+    /// Without `attributes`, the file gets those that it would have if it were written in place.
+    File {
+        content: Vec<u8>,
+        mode: u32,
+        owner: (u32, u32),
+        attributes: Option<Attributes>,
+    },
+    Link {
+        target: String,
+    },
 }
 
 impl Preview {
@@ -49,7 +58,24 @@ impl Preview {
             files: Vec::new(),
             context,
             accounts: Accounts::read(),
+            is_restoration: false,
         }
+    }
+
+    /// Previews the reversal of the last pull: restores the files that it replaced or removed, and removes those that
+    /// it added.
+    ///
+    /// # Errors
+    ///
+    /// There is nothing to reverse, one of the files has changed since, or the backup is incomplete.
+    pub fn restoration(context: PullContext) -> Result<Self, PullError> {
+        Ok(Self {
+            pending: VecDeque::new(),
+            files: restoration::changes(&context.state)?,
+            context,
+            accounts: Accounts::read(),
+            is_restoration: true,
+        })
     }
 
     /// Returns the next file whose content must be fetched.
@@ -91,6 +117,7 @@ impl Preview {
                     content: self.context.merge(&change, facts, fetched, old.as_ref())?,
                     mode: facts.mode,
                     owner: stage::owner(&self.accounts, &change, facts, old.as_ref())?,
+                    attributes: None,
                 })
             }
             Action::Link { text } => Some(NewVersion::Link { target: text.clone() }),
@@ -116,10 +143,21 @@ impl Preview {
         let old = read(&place)?.filter(|(found, content)| !found.is_link() && content == before);
         let old = old.ok_or_else(|| changed_meanwhile(&place.path()))?;
 
-        let new =
-            NewVersion::File { content: after, mode: old.0.permissions(), owner: old.0.owner() };
+        let (mode, owner) = (old.0.permissions(), old.0.owner());
+        let new = NewVersion::File { content: after, mode, owner, attributes: None };
         self.files.push(FileChange { place, old: Some(old), new: Some(new) });
         Ok(())
+    }
+
+    /// The paths that would change, each with its new content if it would be a regular file.
+    pub fn contents(&self) -> impl Iterator<Item = (PathBuf, Option<&[u8]>)> {
+        self.files.iter().map(|file| {
+            let content = match &file.new {
+                Some(NewVersion::File { content, .. }) => Some(content.as_slice()),
+                Some(NewVersion::Link { .. }) | None => None,
+            };
+            (file.place.path().into(), content)
+        })
     }
 
     /// The directories in which files would be staged.
@@ -148,7 +186,11 @@ impl Preview {
         let roots = self.roots().into_iter().collect();
         let mut work = Transaction::begin(&self.context.state, roots, Manifest::default())?;
 
-        let steps = self.files.iter().enumerate().map(|(slot, file)| file.stage(&work, slot));
+        let steps = self
+            .files
+            .iter()
+            .enumerate()
+            .map(|(slot, file)| file.stage(&work, slot, self.is_restoration));
         let sealed = steps.collect::<Result<_, _>>().and_then(|steps| work.seal(steps));
 
         // After an error, dropping this value removes the staged files.
@@ -170,7 +212,7 @@ impl Preview {
         });
         let after = file.new.as_ref().map(|new| match new {
             NewVersion::Link { target } => describe_link(target.as_bytes()),
-            NewVersion::File { content, mode, owner } => {
+            NewVersion::File { content, mode, owner, .. } => {
                 contents.there = Some(content.clone());
                 self.describe_access(*mode, *owner)
             }
@@ -205,7 +247,12 @@ impl Preview {
 }
 
 impl FileChange {
-    fn stage(&self, work: &Transaction, slot: usize) -> Result<Step, PullError> {
+    fn stage(
+        &self,
+        work: &Transaction,
+        slot: usize,
+        is_restoration: bool,
+    ) -> Result<Step, PullError> {
         let (path, slot) = (self.place.path(), slot.to_string());
         let old = read(&self.place)?;
         if old != self.old {
@@ -214,8 +261,11 @@ impl FileChange {
 
         let staging = work.beside(&self.place)?;
         let written = match &self.new {
-            Some(NewVersion::File { content, mode, owner }) => {
-                let attributes = Attributes::for_new_version(&self.place, old.as_ref())?;
+            Some(NewVersion::File { content, mode, owner, attributes }) => {
+                let attributes = match attributes {
+                    Some(attributes) => attributes.clone(),
+                    None => Attributes::for_new_version(&self.place, old.as_ref())?,
+                };
                 stage::write(staging, &slot, content, *mode, *owner, &attributes)
             }
             Some(NewVersion::Link { target }) => {
@@ -227,11 +277,12 @@ impl FileChange {
         let new = new.map_err(|error| stage::cannot_write(&path, error))?;
 
         let identity = |(identity, _)| identity;
-        Ok(Step { place: self.place.clone(), slot, old: old.map(identity), new: new.map(identity) })
+        let (old, new) = (old.map(identity), new.map(identity));
+        Ok(Step { place: self.place.clone(), slot, old, new, is_restoration })
     }
 }
 
-fn read(place: &FileLocation) -> Result<Option<(Identity, Vec<u8>)>, PullError> {
+pub(super) fn read(place: &FileLocation) -> Result<Option<(Identity, Vec<u8>)>, PullError> {
     match place.open().and_then(|parent| Identity::read(&parent, &place.name, MAX_FILE_SIZE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map_err(|error| unreachable(&place.path(), error)),

@@ -47,6 +47,9 @@ pub(super) struct Step {
     pub(super) old: Option<Identity>,
     /// The new file, if any.
     pub(super) new: Option<Identity>,
+    /// Whether the change restores what the previous pull had changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_restoration: bool,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

@@ -176,7 +176,7 @@ impl Staging {
         let read = |error| cannot_write(&change.path, error);
         let new = Identity::read(beside, &slot, MAX_FILE_SIZE + MAX_FILE_SIZE).map_err(read)?;
         let (old, new) = (local.map(|local| local.0), new.map(|new| new.0));
-        *taken = Some(Step { place: change.place.clone(), slot, old, new });
+        *taken = Some(Step { place: change.place.clone(), slot, old, new, is_restoration: false });
         Ok(())
     }
 }
