@@ -225,6 +225,12 @@ pub(super) enum Command {
         state: OnOff,
         #[command(flatten)]
         node: NodeSelector,
+        /// After `on`, wait until this node's client connections have drained.
+        #[arg(long)]
+        wait: bool,
+        /// With `--wait`, fail after this duration. The node stays in maintenance mode.
+        #[arg(long, value_name = "D", value_parser = vipward_sys::duration::parse, default_value = "10m", requires = "wait")]
+        timeout: Duration,
         #[command(flatten)]
         daemon: OperatorArgs,
     },
@@ -258,7 +264,8 @@ pub(super) enum Command {
         daemon: OperatorArgs,
     },
     /// Show the configuration differences between this node and a peer.
-    #[command(mut_group(selectors::NODE, |it| it.required(true)))]
+    ///
+    /// The peer's name may be omitted if there is only one other load balancer.
     Diff {
         #[command(flatten)]
         node: NodeSelector,
@@ -402,7 +409,7 @@ mod tests {
         let parses = |line: String| Cli::try_parse_from(line.split(' ')).is_ok();
         for (command, option, is_optional) in [
             ("admit", "--node", false),
-            ("diff", "--node", false),
+            ("diff", "--node", true),
             ("maintenance on", "--node", true),
             ("switchover", "--group", true),
             ("explain", "--group", true),

@@ -1,4 +1,4 @@
-//! `vipward diff NODE`: shows how a peer's configuration differs from this node's, by entry and by line.
+//! `vipward diff [NODE]`: shows how a peer's configuration differs from this node's, by entry and by line.
 
 use std::path::Path;
 
@@ -7,7 +7,28 @@ use vipward_admin::api::{Client, StatusDocument};
 use super::{Exit, operator, print};
 use crate::site::unlisted_inputs::unequal_inputs;
 
-pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
+/// Compares with `node`, by default the only other load balancer.
+pub(super) async fn diff(socket: &Path, node: Option<String>, json: bool) -> Exit {
+    let candidates: Vec<String> = match node {
+        Some(node) => vec![node],
+        None => match Client::new(socket).status().await {
+            Ok(status) => {
+                let balancers = status.peers.into_iter().filter(|peer| peer.role != "witness");
+                balancers.map(|peer| peer.name).collect()
+            }
+            Err(error) => return operator::report_client_error(&error),
+        },
+    };
+
+    let problem = match candidates.as_slice() {
+        [node] => return compare(socket, node, json).await,
+        [] => "there is no other load balancer".to_owned(),
+        several => format!("there are several other load balancers ({})", several.join(", ")),
+    };
+    print::failure(json, format_args!("{problem}; choose a node with --node"), Exit::Usage)
+}
+
+async fn compare(socket: &Path, node: &str, json: bool) -> Exit {
     let mut document = match Client::new(socket).diff(node).await {
         Ok(document) => document,
         Err(error) => return operator::report_client_error(&error),

@@ -12,6 +12,7 @@ mod help;
 mod import;
 mod init;
 mod lvs_drain;
+mod maintenance;
 mod manual;
 mod network_refresh;
 mod operator;
@@ -191,7 +192,15 @@ pub fn main() -> ExitCode {
             let waiver = if accept_drift { Waiver::Drift } else { Waiver::forced_if(force) };
             exit_or_report(block_on(operator::switchover(&daemon, group.name(), to, waiver)))
         }
-        Command::Maintenance { state, node, daemon } => {
+        Command::Maintenance { state: OnOff::Off, wait: true, daemon, .. } => print::failure(
+            daemon.json,
+            "--wait applies only to `maintenance on`; after `maintenance off`, run `sudo vipward wait`",
+            Exit::Usage,
+        ),
+        Command::Maintenance { wait: true, node, timeout, daemon, .. } => {
+            exit_or_report(block_on(maintenance::enable_and_wait(&daemon, node.name(), timeout)))
+        }
+        Command::Maintenance { state, node, daemon, .. } => {
             let (node, on) = (node.name(), state == OnOff::On);
             send_command(&daemon, OperatorCommand::Maintenance(MaintenanceCommand { node, on }))
         }
@@ -210,11 +219,9 @@ pub fn main() -> ExitCode {
                 send_command(&daemon, OperatorCommand::LvsDrain(command))
             }
         }
-        Command::Diff { node, json, daemon } => exit_or_report(block_on(diff::diff(
-            &daemon.socket(),
-            &node.name().unwrap_or_default(),
-            json,
-        ))),
+        Command::Diff { node, json, daemon } => {
+            exit_or_report(block_on(diff::diff(&daemon.socket(), node.name(), json)))
+        }
         Command::Sync(args) => exit_or_report(block_on(sync::sync(&args))),
         Command::Admit { node, daemon } => {
             let node = node.name().unwrap_or_default();

@@ -109,7 +109,8 @@ fn a_node_that_rejoins_with_a_different_configuration_is_quarantined_until_it_is
     for line in ["-workers 2;", "+workers 4;", " listen 80;"] {
         assert!(shown.contains(line), "{line} is not in\n{shown}");
     }
-    let document = cluster.ask(0, &["diff", "lb-b", "--json"]).exits(0).json();
+    assert!(cluster.ask(WITNESS, &["diff"]).exits(2).stderr.contains("(lb-a, lb-b)"));
+    let document = cluster.ask(0, &["diff", "--json"]).exits(0).json();
     assert_eq!((&document["equal"], &document["there"]), (&false.into(), &"lb-b".into()));
 
     // After the fix, the node passes probation and becomes ready, without a failover.

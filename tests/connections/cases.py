@@ -119,6 +119,15 @@ def connections_survive_a_switchover_for_the_drain_time(cluster: Cluster, master
         wait_for_resets(cluster, clients, master)
 
 
+def maintenance_waits_until_the_connections_have_drained(cluster: Cluster, master: Node, standby: Node) -> None:
+    clients = connect(master)
+    with logging_resets(cluster, standby, "drain-over"):
+        require_output(master, "maintenance on --wait", "its connections have drained")
+        require(master.sockets() == 0, f"{master.name} still has connections")
+        wait_for_client_resets(cluster, clients)
+    master.command("maintenance", "off")
+
+
 @contextlib.contextmanager
 def filtering(node: Node, hook: str, statement: str) -> Iterator[None]:
     node.run("nft", f"table inet fault {{ chain filter {{ type filter hook {hook} priority 0; {statement}; }}; }}")
@@ -412,6 +421,7 @@ def turning_the_bridge_off_resets_its_connections(cluster: Cluster, master: Node
 CASES = (
     bridged_connections_last_until_the_standby_is_in_maintenance,
     connections_survive_a_switchover_for_the_drain_time,
+    maintenance_waits_until_the_connections_have_drained,
     a_drain_that_a_firewall_blocks_is_ended,
     no_client_waits_for_a_drain_that_an_input_rule_blocks,
     no_client_waits_for_a_drain_that_an_output_rule_blocks,
