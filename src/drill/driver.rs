@@ -17,6 +17,7 @@ use super::measurement::Measurement;
 use super::options::DrillOptions;
 use super::probe::ProbeResults;
 use super::report::{Condition, Report, Requester};
+use super::targets::{self, Targets};
 use super::voters::Voters;
 use super::{conditions, fault, plan, records, verdict};
 
@@ -67,6 +68,8 @@ pub(super) struct Driver<'a> {
     pub(super) daemon: (Option<i32>, u32),
     pub(super) asked_at: u64,
     pub(super) observer: Option<String>,
+    /// The groups under test that can be measured.
+    pub(super) targets: Targets,
     /// This process's own measurement, which replaces a missing observer.
     pub(super) measurement: Option<Measurement>,
     /// The duration of the fault.
@@ -108,6 +111,7 @@ pub async fn run(
         options,
         config,
         observer: plan::observer(&status),
+        targets: targets::select(config, &led),
         measurement: None,
         status,
         client,
@@ -138,8 +142,9 @@ pub async fn run(
             asked_at: driver.asked_at,
             fault: options.kind.as_str().to_owned(),
         }));
-        let settings = config.drills.as_ref().filter(|_| driver.observer.is_none());
-        driver.measurement = settings.map(|it| Measurement::start(it, &config.cluster));
+        if driver.observer.is_none() {
+            driver.measurement = Measurement::start(config, &report.groups);
+        }
         driver.execute(&mut report, block, &mut conditions).await
     } else {
         Err(refusals(&conditions))
@@ -356,7 +361,16 @@ impl Driver<'_> {
         }
 
         let observer = self.observer.as_ref().unwrap_or(&self.status.node);
-        all.push(Condition::new("measured", Ok(format!("by {observer}"))));
+        let unmeasured = led.iter().filter(|group| !self.targets.contains_key(*group));
+        let unmeasured: Vec<&str> = unmeasured.map(String::as_str).collect();
+        let detail = match unmeasured.is_empty() {
+            true => format!("by {observer}"),
+            false => format!(
+                "by {observer}, except for {}: without a `probe.http`, the drill cannot pass or detect an outage",
+                unmeasured.join(", ")
+            ),
+        };
+        all.push(Condition::new("measured", Ok(detail)));
         all.extend(self.voters().broadcast(DrillStepDocument::Ask).await);
         all
     }

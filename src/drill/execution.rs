@@ -1,5 +1,6 @@
 //! Executes an open drill: the baseline, the fault, the recovery and, if the drill did harm, the rollback.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,9 +12,9 @@ use vipward_core::{DrillKind, Standing};
 
 use super::driver::{Driver, RECORD_TIMEOUT, millis, moment, refusals};
 use super::fault::{self, ActiveFault, PacketBlock};
-use super::probe::ProbeResults;
+use super::measurement::{GroupResults, worst};
 use super::records::{self, DrillLog};
-use super::report::{Condition, EarlyEnd, GroupMove, Observation, Report};
+use super::report::{Condition, EarlyEnd, GroupMove, GroupOutage, Observation, Report};
 use super::{connections, plan, verdict};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -79,12 +80,23 @@ impl Driver<'_> {
     }
 
     /// The results of the requests before the fault.
-    async fn baseline(&self) -> Option<ProbeResults> {
+    async fn baseline(&self) -> Option<GroupResults> {
         if let Some(own) = &self.measurement {
             return Some(own.end_baseline());
         }
         let log = self.await_log(|log| log.find("drill-baseline").is_some()).await;
-        serde_json::from_value(log.find("drill-baseline")?["requests"].clone()).ok()
+        self.observed(&log, "drill-baseline")
+    }
+
+    /// The results in the observer's record of `event`, for the groups under test.
+    fn observed(&self, log: &DrillLog, event: &str) -> Option<GroupResults> {
+        // Only for 0.6.0 peers: such an observer requests only `drills.probe`.
+        let only_probe = self.drills().and_then(|drills| drills.probe.as_ref());
+        let unnamed = self.targets.iter().filter(|(_, target)| Some(*target) == only_probe);
+
+        let mut results = log.requests(event, unnamed.map(|(group, _)| group))?;
+        results.retain(|group, _| self.targets.contains_key(group));
+        Some(results)
     }
 
     /// Injects the fault, and returns when it has ended.
@@ -192,22 +204,19 @@ impl Driver<'_> {
             }
         }
         if recovered {
-            // An expected alarm can be raised after its cause has ended.
+            // An alarm can be raised after its cause has ended.
             self.await_recovery(report).await;
         }
     }
 
     /// Waits until this node has recovered, every move is verified and no node has an alarm. Returns false after the
-    /// timeout, or as soon as an unexpected alarm has failed the drill.
+    /// timeout.
     async fn await_recovery(&self, report: &mut Report) -> bool {
         let began = Instant::now();
         while began.elapsed() < self.recovery_timeout() {
             if self.client.status().await.is_ok_and(|status| has_recovered(&status)) {
                 report.after.ready_after_ms.get_or_insert(millis(began.elapsed()));
                 let log = self.log().await;
-                if !log.unexpected_alarms(self.options.kind).is_empty() {
-                    return false;
-                }
                 if log.nodes_without("drill-started", &self.status).is_empty()
                     && log.active_alarms().is_empty()
                     && records::all_verified(&log.moves(&self.status))
@@ -263,11 +272,19 @@ impl Driver<'_> {
 
         let results = match &self.measurement {
             Some(own) => Some(own.results().await),
-            None => log.results(),
+            None => self.observed(&log, "drill-measured").map(|results| (results, log.alerts())),
         };
-        if let Some((measured, alerts)) = results {
+        if let Some((mut results, alerts)) = results {
             let by = self.observer.as_ref().unwrap_or(&self.status.node).clone();
-            report.measured = Some(Observation { by, measured });
+            report.measured = worst(&results).cloned().map(|measured| Observation { by, measured });
+
+            let affected: BTreeSet<&String> =
+                report.groups.iter().chain(self.targets.keys()).collect();
+            let outage = |group: &String| GroupOutage {
+                group: group.clone(),
+                measured: results.remove(group),
+            };
+            report.group_outages = affected.into_iter().map(outage).collect();
             report.alerts =
                 self.drills().is_some_and(|it| !it.alertmanagers.is_empty()).then_some(alerts);
         }
@@ -276,7 +293,6 @@ impl Driver<'_> {
             report.moves = log.moves(&self.status);
         }
         report.timeline = log.timeline();
-        report.unexpected_alarms = log.unexpected_alarms(self.options.kind);
         report.unchecked_nodes = unchecked(&log);
         report.after.cluster_alarms = log.active_alarms();
         if let Ok(status) = self.client.status().await {

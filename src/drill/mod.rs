@@ -27,6 +27,7 @@ mod plan;
 mod probe;
 mod records;
 mod report;
+mod targets;
 mod text;
 mod verdict;
 mod voters;
@@ -34,16 +35,21 @@ mod voters;
 pub use alerts::Alerts;
 pub use archive::{ARCHIVE_DIRECTORY, Archive, ArchiveError, ArchiveListing, Entry};
 pub use driver::{DrillError, DrillOutcome, MAX_DRILL_DURATION, add_measured, revert, run, stop};
+pub use measurement::{GroupResults, worst};
 pub use observer::{Observer, ObserverHandle, spawn_observer};
 pub use options::{DrillOptions, DrillTiming};
 pub use probe::{ProbeResults, Prober};
 pub use report::{Condition, Observation, Report};
 pub use text::{format_outage, format_report};
 
-/// Adds measurements from another machine to a report, and evaluates it again.
+/// Adds measurements from another machine to a report, and evaluates it again. They do not name their group, so they
+/// replace the drill's own measurements only if it affected a single group.
 fn with_measured(mut report: Report, measured: ProbeResults) -> Report {
     if report.verdict != "refused" {
         report.measured = Some(Observation { by: "another machine".to_owned(), measured });
+        if report.group_outages.len() == 1 {
+            report.group_outages.clear();
+        }
         verdict::judge(&mut report);
     }
     report

@@ -7,20 +7,19 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::interval;
-use vipward_config::{Config, Drills};
-use vipward_core::{Drill, EventKind, NodeId};
+use vipward_config::Config;
+use vipward_core::{Drill, EventKind, GroupId, NodeId};
 use vipward_host::Context;
 
 use super::alerts;
-use super::measurement::Measurement;
-use super::probe::ProbeResults;
+use super::measurement::{GroupResults, Measurement};
 
 /// How often the observer checks for an outage that should abort the drill.
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The running drill observer.
 pub struct ObserverHandle {
-    section: watch::Sender<Option<Drills>>,
+    config: watch::Sender<Config>,
 }
 
 /// Starts measuring the drills in `events` for which this node is the observer.
@@ -31,26 +30,26 @@ pub fn spawn_observer(
     events: mpsc::Receiver<EventKind>,
     observer: Arc<dyn Observer>,
 ) -> ObserverHandle {
-    let (section, current) = watch::channel(config.drills.clone());
-    context.spawn(observe(context.me, config.cluster.clone(), current, events, observer));
-    ObserverHandle { section }
+    let (config, current) = watch::channel(config.clone());
+    context.spawn(observe(context.me, current, events, observer));
+    ObserverHandle { config }
 }
 
 impl ObserverHandle {
-    /// Applies the `[drills]` section of `config`.
+    /// Applies the `[drills]` section and the probes of `config`.
     pub fn reload(&self, config: &Config) {
-        self.section.send_replace(config.drills.clone());
+        self.config.send_replace(config.clone());
     }
 }
 
 /// Receives the measurements of a drill.
 pub trait Observer: Send + Sync {
     /// Called with the measurements from before the fault, by default ten seconds of them.
-    fn baseline(&self, drill: &Drill, measured: &ProbeResults);
+    fn baseline(&self, drill: &Drill, measured: &GroupResults);
     /// Called once if the client outage exceeds `drills.abort_after`.
     fn outage(&self, drill: &Drill, lasts: Duration);
     /// Called at the end, with the measurements since the fault and the alerts that Alertmanager reported.
-    fn measured(&self, drill: &Drill, measured: &ProbeResults, alerts: &alerts::Alerts);
+    fn measured(&self, drill: &Drill, measured: &GroupResults, alerts: &alerts::Alerts);
 }
 
 /// A drill that this node is measuring.
@@ -63,8 +62,7 @@ struct ObservedDrill {
 /// Measures drills until `events` is closed.
 async fn observe(
     me: NodeId,
-    cluster: String,
-    settings: watch::Receiver<Option<Drills>>,
+    config: watch::Receiver<Config>,
     mut events: mpsc::Receiver<EventKind>,
     observer: Arc<dyn Observer>,
 ) {
@@ -76,7 +74,7 @@ async fn observe(
             event = events.recv() => event,
             _ = check_outage.tick() => {
                 if let Some(observed) = &mut observed {
-                    let abort_after = settings.borrow().as_ref().map_or(Duration::MAX, |it| it.abort_after);
+                    let abort_after = config.borrow().drills.as_ref().map_or(Duration::MAX, |it| it.abort_after);
                     observed.check_outage(abort_after, &*observer);
                 }
                 continue;
@@ -85,14 +83,11 @@ async fn observe(
 
         match event {
             None => return,
-            Some(EventKind::DrillStarted { drill }) => {
-                let settings = settings.borrow().clone();
-                observed =
-                    settings.filter(|_| drill.observer == Some(me)).map(|settings| ObservedDrill {
-                        drill,
-                        measurement: Measurement::start(&settings, &cluster),
-                        outage_reported: false,
-                    });
+            Some(EventKind::DrillStarted { drill, led }) => {
+                observed = match drill.observer == Some(me) {
+                    true => ObservedDrill::start(drill, &led, &config.borrow()),
+                    false => None,
+                };
             }
             Some(EventKind::DrillStruck { drill }) => {
                 if let Some(observed) = observed.as_mut().filter(|it| it.drill == drill) {
@@ -115,6 +110,16 @@ async fn observe(
 }
 
 impl ObservedDrill {
+    fn start(drill: Drill, led: &[GroupId], config: &Config) -> Option<Self> {
+        let groups = led.iter().filter_map(|group| config.groups.get(group.index()));
+        let names: Vec<String> = groups.map(|group| group.name.clone()).collect();
+        Some(Self {
+            drill,
+            measurement: Measurement::start(config, &names)?,
+            outage_reported: false,
+        })
+    }
+
     fn check_outage(&mut self, abort_after: Duration, observer: &dyn Observer) {
         let lasts = self.measurement.outage();
         if lasts > abort_after && !self.outage_reported {

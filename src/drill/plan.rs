@@ -11,6 +11,7 @@ use vipward_core::{DrillKind, RoleName};
 
 use super::fault::{Direction, PacketBlock};
 use super::options::DrillOptions;
+use super::targets;
 
 /// The default duration of a fault.
 const DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(30);
@@ -95,7 +96,8 @@ pub(super) fn packet_block(
             let peer = options.peer.clone().or(first.filter(|_| link.is_none()));
 
             // The observer is a peer too, and its requests must still reach the service.
-            let spared_ports = ports.into_iter().chain([drills.probe.port()]).collect();
+            let probed = targets::select(config, &[]).into_values().map(|target| target.port());
+            let spared_ports = ports.into_iter().chain(probed).collect();
             let peers = peers(peer.as_deref(), link)?;
             Some(PacketBlock { peers, direction, spared_ports, ..nothing })
         }

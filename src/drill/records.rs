@@ -8,6 +8,7 @@ use vipward_admin::api::StatusDocument;
 use vipward_core::{DrillKind, DrillVerdict, Severity};
 
 use super::alerts::Alerts;
+use super::measurement::GroupResults;
 use super::probe::ProbeResults;
 use super::report::{GroupMove, NodeAlarm, STAGES, TimelineEvent};
 
@@ -62,11 +63,26 @@ impl DrillLog {
         self.0.iter().find(|record| record["event"] == event)
     }
 
-    /// The observer's final measurements.
-    pub(super) fn results(&self) -> Option<(ProbeResults, Alerts)> {
-        let record = self.find("drill-measured")?;
-        let requests = ProbeResults::deserialize(&record["requests"]).unwrap_or_default();
-        Some((requests, Alerts::deserialize(&record["alerts"]).unwrap_or_default()))
+    /// The probe results in the observer's record of `event`. If it names no groups, they are those of `unnamed`.
+    pub(super) fn requests<'a>(
+        &self,
+        event: &str,
+        unnamed: impl Iterator<Item = &'a String>,
+    ) -> Option<GroupResults> {
+        let record = self.find(event)?;
+        if let Some(groups) = record.get("groups") {
+            return GroupResults::deserialize(groups).ok();
+        }
+
+        // Only for 0.6.0 peers: their record has the results of a single URL.
+        let results = ProbeResults::deserialize(&record["requests"]).ok()?;
+        Some(unnamed.map(|group| (group.clone(), results.clone())).collect())
+    }
+
+    /// The alerts that the observer has seen.
+    pub(super) fn alerts(&self) -> Alerts {
+        let record = self.find("drill-measured");
+        record.and_then(|it| Alerts::deserialize(&it["alerts"]).ok()).unwrap_or_default()
     }
 
     /// The nodes whose journals are unavailable, have a gap, or lack `event`.
@@ -106,13 +122,6 @@ impl DrillLog {
             moves.push(GroupMove { group, from, to, cause, verified, stages: stages.collect() });
         }
         moves
-    }
-
-    /// The alarms that any node raised and that the fault does not explain.
-    pub(super) fn unexpected_alarms(&self, kind: DrillKind) -> Vec<NodeAlarm> {
-        let raised = self.events("alarm-raised").filter(|record| needs_action(record)).map(alarm);
-        let unexpected = raised.filter(|alarm| !kind.expects_alarm(&alarm.name));
-        unexpected.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// The alarms that are still active on any node. A drill starts only if there are none.
@@ -217,6 +226,19 @@ mod tests {
     }
 
     #[test]
+    fn results_that_name_no_group_count_only_for_the_given_groups() {
+        let (results, web) = (ProbeResults { due: 7, ..ProbeResults::default() }, "web".to_owned());
+        let groups = |mut record: Value| {
+            (record["event"], record["node"]) = ("drill-measured".into(), "w".into());
+            let found = log(&[started("w"), record]).requests("drill-measured", [&web].into_iter());
+            found.unwrap().into_iter().map(|(group, it)| (group, it.due)).collect::<Vec<_>>()
+        };
+        assert_eq!(groups(json!({"requests": results})), [("web".to_owned(), 7)]);
+        let named = json!({"requests": results, "groups": {"mail": results}});
+        assert_eq!(groups(named), [("mail".to_owned(), 7)]);
+    }
+
+    #[test]
     fn alarms_of_every_node_count_including_those_of_a_restarted_daemon() {
         let raised =
             |node: &str, name: &str| json!({"event": "alarm-raised", "node": node, "name": name});
@@ -236,8 +258,6 @@ mod tests {
         let names = |alarms: Vec<NodeAlarm>| -> Vec<String> {
             alarms.iter().map(|it| format!("{}/{}", it.node, it.name)).collect()
         };
-        let unexpected = log.unexpected_alarms(DrillKind::Crash);
-        assert_eq!(names(unexpected), ["a/quarantined", "b/claim-failing"]);
         assert_eq!(names(log.active_alarms()), ["a/quarantined", "b/no-standby"]);
     }
 }

@@ -31,7 +31,7 @@ pub struct Report {
     pub verdict: String,
     /// The reasons for the verdict.
     pub reasons: Vec<String>,
-    /// A code for each reason, such as `outage`, `move-unverified` or `unexpected-alarm`.
+    /// A code for each reason, such as `outage`, `move-unverified` or `active-alarm`.
     pub codes: Vec<String>,
     /// Who requested the drill, and why.
     pub by: Requester,
@@ -62,14 +62,16 @@ pub struct Report {
     pub expected: Expected,
     /// The checks that ran before the fault.
     pub preconditions: Vec<Condition>,
-    /// The client outage.
+    /// The client outage of the group that had the longest.
     pub measured: Option<Observation>,
+    /// The client outage of each affected group.
+    pub group_outages: Vec<GroupOutage>,
     /// Established connections on the load balancer's ports when the fault began.
     pub connections: Option<usize>,
     /// The failovers and switchovers that followed the fault, in order. The drill's own switchovers back to the
     /// original master are omitted.
     pub moves: Vec<GroupMove>,
-    /// Alarms that the injected fault does not explain, from all nodes.
+    /// Always empty in a new report. `timeline` has the alarms that were raised during the drill.
     pub unexpected_alarms: Vec<NodeAlarm>,
     /// Nodes whose alarms are unknown because of missing or incomplete event logs.
     pub unchecked_nodes: Vec<String>,
@@ -157,6 +159,17 @@ pub struct Observation {
     /// The results of probing the service.
     #[serde(flatten)]
     pub measured: ProbeResults,
+}
+
+/// The client outage of one group.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct GroupOutage {
+    /// The affected group.
+    pub group: String,
+    /// The results of probing the group's VIP; null if the group has no probe.
+    pub measured: Option<ProbeResults>,
 }
 
 /// A failover or switchover during a drill.

@@ -7,7 +7,7 @@ use vipward_sys::terminal::printable;
 
 use super::alerts::Alerts;
 use super::probe::ProbeResults;
-use super::report::{Expected, GroupMove, Observation, Report, STAGES};
+use super::report::{Expected, GroupMove, GroupOutage, Observation, Report, STAGES};
 
 const STRONG: Style = Style::new().bold();
 const FAINT: Style = Style::new().dimmed();
@@ -63,6 +63,12 @@ fn results(report: &Report) -> Vec<(&'static str, String)> {
         None => "not measured".to_owned(),
     };
     let mut rows = vec![("expected", expected(&report.expected)), ("outage", outage)];
+    if report.group_outages.len() > 1 {
+        rows.extend(report.group_outages.iter().map(|GroupOutage { group, measured }| {
+            let outage = measured.as_ref().map_or_else(|| "not measured".to_owned(), format_outage);
+            ("group", format!("{group}: {outage}"))
+        }));
+    }
     if let Some(connections) = report.connections.filter(|_| !report.moves.is_empty()) {
         rows.push(("clients", format!("open connections at the time of the fault: {connections}")));
     }

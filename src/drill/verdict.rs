@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use vipward_core::{DrillKind, DrillVerdict};
 
+use super::measurement::GroupResults;
 use super::probe::ProbeResults;
-use super::report::{EarlyEnd, Expected, GroupMove, Report, list_alarms};
+use super::report::{EarlyEnd, Expected, GroupMove, GroupOutage, Report, list_alarms};
 
 /// The longest time that an alert may take to fire: a scrape, its `for` of two minutes, and an evaluation.
 const MAX_ALERT_DELAY: Duration = Duration::from_secs(240);
@@ -27,19 +28,35 @@ pub(super) fn expected(kind: DrillKind, groups: usize, alerts: &[String]) -> Exp
 }
 
 /// Checks the requests before the fault, none of which may have failed.
-pub(super) fn check_baseline(baseline: &ProbeResults) -> Result<String, String> {
-    match (baseline.due, baseline.lost) {
-        (due @ 1.., 0) => Ok(format!("0 of {due} requests failed")),
-        (0, _) => Err("the observer sent no requests before the fault".to_owned()),
-        (due, lost) => Err(format!(
-            "{lost} of {due} requests failed before the fault; check that the observer can reach drills.probe"
-        )),
+pub(super) fn check_baseline(baseline: &GroupResults) -> Result<String, String> {
+    for (group, ProbeResults { due, lost, .. }) in baseline {
+        if *due == 0 {
+            return Err("the observer sent no requests before the fault".to_owned());
+        }
+        if *lost > 0 {
+            return Err(format!(
+                "{lost} of {due} requests to {group} failed before the fault; check that the observer can reach its \
+                 probe's URL, and may request it 20 times a second"
+            ));
+        }
     }
+    Ok(format!("0 of {} requests failed", baseline.values().map(|it| it.due).sum::<usize>()))
 }
 
-/// Whether the probe's last requests failed.
+/// Whether the last requests to any group failed.
 pub(super) fn is_service_down(report: &Report) -> bool {
-    report.measured.as_ref().is_some_and(|it| it.measured.serving_at_end == Some(false))
+    measurements(report).any(|(_, measured)| measured.serving_at_end == Some(false))
+}
+
+/// Every measurement in a report, with its group if that is known.
+fn measurements(report: &Report) -> impl Iterator<Item = (Option<&str>, &ProbeResults)> {
+    let of_groups = || {
+        let outages = report.group_outages.iter();
+        outages.filter_map(|it| Some((Some(it.group.as_str()), it.measured.as_ref()?)))
+    };
+    // `measured` repeats one group's results, unless they are from another machine.
+    let other = report.measured.iter().map(|it| (None, &it.measured));
+    of_groups().chain(other.filter(move |(_, other)| of_groups().all(|(_, it)| it != *other)))
 }
 
 /// The reasons for one verdict, each with its code.
@@ -134,44 +151,64 @@ fn check_moves(report: &Report, failures: &mut Findings) {
 }
 
 fn check_service(report: &Report, failures: &mut Findings, doubts: &mut Findings) {
-    let Some(measured) = report.measured.as_ref().map(|it| &it.measured) else {
-        return doubts.add("unmeasured", "no node measured the client outage");
-    };
+    for GroupOutage { group, .. } in report.group_outages.iter().filter(|it| it.measured.is_none())
+    {
+        let reason =
+            format!("the outage of {group} was not measured; give that group a `probe.http`");
+        doubts.add("unmeasured", reason);
+    }
+    if report.measured.is_none() && report.group_outages.is_empty() {
+        doubts.add("unmeasured", "no node measured the client outage");
+    }
 
+    for (group, measured) in measurements(report) {
+        let of_group = group.map(|group| format!(" of {group}")).unwrap_or_default();
+        check_outage(report, measured, &of_group, failures, doubts);
+    }
+    if measurements(report).any(|(_, measured)| measured.is_unreliable()) {
+        doubts.add("observer-busy", "the observer was too busy to send its requests on time");
+    }
+}
+
+fn check_outage(
+    report: &Report,
+    measured: &ProbeResults,
+    of_group: &str,
+    failures: &mut Findings,
+    doubts: &mut Findings,
+) {
     // These faults affect the target's own requests differently from those of clients.
     let blocks_clients = [DrillKind::Silence, DrillKind::Balancer].map(DrillKind::as_str);
     let is_partial = measured.local > 0 && blocks_clients.contains(&report.fault.as_str());
     if is_partial {
-        let reason = "the outage was not measured while the VIP was on the measuring node; measure from a \
-                      different machine (docs/drills.md)";
+        let reason = format!(
+            "the outage{of_group} was not measured while the VIP was on the measuring node; measure from a \
+             different machine (docs/drills.md)"
+        );
         doubts.add("unmeasured", reason);
     }
 
     let outage = if is_partial { measured.at_least_ms } else { measured.at_most_ms };
     let limit = report.max_outage_ms;
     if measured.lost > 0 && outage > limit {
-        let reason = format!("the client outage lasted up to {outage} ms; the limit is {limit} ms");
+        let reason = format!(
+            "the client outage{of_group} lasted up to {outage} ms; the limit is {limit} ms"
+        );
         failures.add("outage", reason);
     }
 
-    if is_service_down(report) {
-        failures.add("service-down", "the service was unavailable when the measurement ended");
-    }
-    if measured.is_unreliable() {
-        doubts.add("observer-busy", "the observer was too busy to send its requests on time");
+    if measured.serving_at_end == Some(false) {
+        let reason = format!("the service{of_group} was unavailable when the measurement ended");
+        failures.add("service-down", reason);
     }
 }
 
 fn check_nodes(report: &Report, failures: &mut Findings, doubts: &mut Findings) {
-    let Report { node, after, unexpected_alarms, unchecked_nodes, .. } = report;
+    let Report { node, after, unchecked_nodes, .. } = report;
     if after.ready_after_ms.is_none() {
         failures.add("not-recovered", format!("{node} did not recover after the fault"));
     }
 
-    if !unexpected_alarms.is_empty() {
-        let alarms = list_alarms(unexpected_alarms);
-        failures.add("unexpected-alarm", format!("unexpected alarms were raised: {alarms}"));
-    }
     if !after.cluster_alarms.is_empty() {
         let alarms = list_alarms(&after.cluster_alarms);
         failures.add("active-alarm", format!("alarms are still active: {alarms}"));
@@ -273,6 +310,20 @@ mod tests {
         &mut report.measured.as_mut().unwrap().measured
     }
 
+    /// Adds a second affected group, whose results are those of the first after `change`, or which has no probe.
+    fn add_group(report: &mut Report, change: Option<fn(&mut ProbeResults)>) {
+        let first = probe(report).clone();
+        let second = change.map(|change| {
+            let mut second = first.clone();
+            change(&mut second);
+            second
+        });
+        report.group_outages = vec![
+            GroupOutage { group: "web".into(), measured: Some(first) },
+            GroupOutage { group: "mail".into(), measured: second },
+        ];
+    }
+
     fn without_moves(report: &mut Report, kind: DrillKind) {
         (report.fault, report.expected) = (kind.as_str().into(), expected(kind, 1, &[]));
         report.moves.clear();
@@ -281,7 +332,7 @@ mod tests {
     #[test]
     fn each_deviation_has_its_verdict_and_code() {
         type Case = (&'static str, fn(&mut Report));
-        let cases: [Case; 23] = [
+        let cases: [Case; 27] = [
             ("passed", |_| {}),
             ("passed slower", |it| it.trend = vec![100, 110, 90]),
             ("failed move-count", |it| it.moves.clear()),
@@ -296,7 +347,13 @@ mod tests {
             ("failed service-down", |it| probe(it).serving_at_end = Some(false)),
             ("failed rules-left", |it| it.after.reverted = false),
             ("failed not-recovered", |it| it.after.ready_after_ms = None),
-            ("failed unexpected-alarm", |it| it.unexpected_alarms.push(NodeAlarm::default())),
+            ("inconclusive unmeasured", |it| add_group(it, None)),
+            ("passed", |it| add_group(it, Some(|other| other.lost = 0))),
+            ("failed outage", |it| add_group(it, Some(|other| other.at_most_ms = 5_001))),
+            ("failed service-down", |it| {
+                add_group(it, Some(|other| other.serving_at_end = Some(false)))
+            }),
+            ("inconclusive observer-busy", |it| add_group(it, Some(|other| other.late = 17))),
             ("failed active-alarm", |it| it.after.cluster_alarms.push(NodeAlarm::default())),
             ("failed aborted", |it| it.ended_early = Some(EarlyEnd::Outage)),
             ("failed error", |it| it.problems.push("refused".into())),
@@ -314,6 +371,21 @@ mod tests {
         for (expected, change) in cases {
             assert_eq!(judged(change), expected);
         }
+    }
+
+    #[test]
+    fn a_measurement_from_another_machine_replaces_only_that_of_a_single_group() {
+        let unmeasured = |groups: &'static [&str], outage| {
+            judged(|it| {
+                let external = ProbeResults { at_most_ms: outage, ..probe(it).clone() };
+                let outage = |group: &&str| GroupOutage { group: (*group).into(), measured: None };
+                (it.measured, it.group_outages) = (None, groups.iter().map(outage).collect());
+                *it = super::super::with_measured(it.clone(), external);
+            })
+        };
+        assert_eq!(unmeasured(&["web"], 250), "passed");
+        assert_eq!(unmeasured(&["web", "mail"], 250), "inconclusive unmeasured unmeasured");
+        assert_eq!(unmeasured(&["web", "mail"], 5_001), "failed outage");
     }
 
     #[test]

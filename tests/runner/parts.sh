@@ -420,6 +420,15 @@ part_installed-busy-site() {
     count tests/installed/renewals.py
 }
 
+part_installed-drills() {
+    need_package_tools || { skip "the drills" "required tools are missing (see above)"; return; }
+    prepared package/test || return 0
+    build_program
+    # One at a time, because the `busy` drill would delay the other cluster's observer.
+    count tests/installed/drills.py pair
+    count tests/installed/drills.py active-active
+}
+
 part_installed-advice() {
     prepared package/test || return 0
     count tests/installed/advice.py

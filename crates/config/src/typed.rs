@@ -475,8 +475,8 @@ pub struct Prevention {
 /// The settings for failover drills.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Drills {
-    /// The client-facing URL that is probed during a drill.
-    pub probe: HttpTarget,
+    /// The client-facing URL that is probed during a drill, instead of the probe of the group that it reaches.
+    pub probe: Option<HttpTarget>,
     /// The load balancer's ports.
     pub ports: Vec<u16>,
     /// When drills are allowed; `None` means at any time.

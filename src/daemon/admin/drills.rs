@@ -15,7 +15,7 @@ use vipward_core::{
 
 use super::handler::AdminHandler;
 use crate::daemon::heartbeat::event_loop::{Command, CoreRequest};
-use crate::drill::{self, Archive, Entry, ProbeResults};
+use crate::drill::{self, Archive, Entry, GroupResults};
 
 /// The maximum number of events queued for the drill observer.
 pub(crate) const EVENT_CAPACITY: usize = 64;
@@ -89,7 +89,7 @@ impl DrillTracker {
     /// Call this before the event is written to the journal.
     pub(crate) fn before(&self, event: &Event) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let EventKind::DrillStarted { drill } = event.kind {
+        if let EventKind::DrillStarted { drill, .. } = event.kind {
             *open = Some(drill);
             self.journal.set_drill(Some(vipward_config::drill_id(drill.asked_at, drill.kind)));
             self.metrics.drill_running(true);
@@ -128,8 +128,9 @@ impl DrillTracker {
 pub(crate) struct MeasurementRecorder(pub(crate) Journal);
 
 impl drill::Observer for MeasurementRecorder {
-    fn baseline(&self, drill: &Drill, measured: &ProbeResults) {
-        self.write("drill-baseline", drill, json!({ "requests": measured }));
+    fn baseline(&self, drill: &Drill, groups: &GroupResults) {
+        let requests = drill::worst(groups);
+        self.write("drill-baseline", drill, json!({ "requests": requests, "groups": groups }));
     }
 
     fn outage(&self, drill: &Drill, lasts: Duration) {
@@ -137,8 +138,10 @@ impl drill::Observer for MeasurementRecorder {
         self.write("drill-outage", drill, json!({ "ms": ms }));
     }
 
-    fn measured(&self, drill: &Drill, measured: &ProbeResults, alerts: &drill::Alerts) {
-        self.write("drill-measured", drill, json!({ "requests": measured, "alerts": alerts }));
+    fn measured(&self, drill: &Drill, groups: &GroupResults, alerts: &drill::Alerts) {
+        let fields =
+            json!({ "requests": drill::worst(groups), "groups": groups, "alerts": alerts });
+        self.write("drill-measured", drill, fields);
     }
 }
 

@@ -102,11 +102,9 @@ def crash_with_denied_claims(lab: Lab) -> None:
 
     threading.Thread(target=restart_after_alarm, daemon=True).start()
     report, _ = made(master, "crash")
-    demand_failed(report, "move-unverified", "unexpected-alarm")
-    demand(
-        any(alarm["node"] == standby.name for alarm in report["unexpected_alarms"]),
-        f"the alarms are {report['unexpected_alarms']}",
-    )
+    demand_failed(report, "move-unverified")
+    raised = [it for it in report["timeline"] if it["event"] == "alarm-raised" and it["node"] == standby.name]
+    demand(any("claim-failing" in it["detail"] for it in raised), f"the standby's alarms are {raised}")
     demand(lab.healthy()[0] is master, "the standby is still master")
     lab.users.served_by(master)
 

@@ -299,7 +299,7 @@ fn describe(event: &Event, names: &Names) -> Record {
         EventKind::HandoverRefused { reason } => {
             Record::new("handover-refused").with("reason", &**reason)
         }
-        EventKind::DrillStarted { drill } => of_drill("drill-started", drill, names),
+        EventKind::DrillStarted { drill, .. } => of_drill("drill-started", drill, names),
         EventKind::DrillStruck { drill } => of_drill("drill-struck", drill, names),
         EventKind::DrillEnded { drill } => of_drill("drill-ended", drill, names),
         EventKind::DrillFinished { drill, end } => {

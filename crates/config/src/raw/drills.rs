@@ -11,9 +11,8 @@ use crate::scalars::{HumanDuration, Kind, Window};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawDrills {
-    /// A URL that reaches your service through the VIP. While a drill disrupts one node, a different node requests this
-    /// URL every 50ms to measure the client outage.
-    #[schemars(required)]
+    /// A URL that reaches your service through a VIP. A drill requests it every 50ms instead of the `probe.http` of that
+    /// VIP's group. With several groups, its host must be the VIP, or the host of the group's `probe.http`.
     pub probe: Option<super::RawHttp>,
     /// The load balancer's TCP ports. `vipward drill silence` and `vipward drill balancer` block these ports. `vipward
     /// drill link` leaves them open, so that clients can still connect.

@@ -35,7 +35,7 @@ fn checks_the_probe_and_drills_accept_the_same_request() {
     });
     assert_eq!(expected.port(), 443);
     assert_eq!(config.groups[0].probe.as_ref().unwrap().target, expected);
-    assert_eq!(config.drills.unwrap().probe, expected);
+    assert_eq!(config.drills.unwrap().probe.as_ref(), Some(&expected));
     assert_eq!(config.checks[0].kind, CheckKind::Http { url: expected });
 }
 

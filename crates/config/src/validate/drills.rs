@@ -49,7 +49,7 @@ pub(super) fn drills(
     }
 
     Some(Drills {
-        probe: probe?,
+        probe,
         ports: raw.ports.clone(),
         window: raw.window.clone(),
         max_outage: raw.max_outage.map_or(default_outage, |outage| outage.0),

@@ -49,17 +49,13 @@ impl DrillKind {
     }
 
     /// Whether the fault itself can raise this alarm in a healthy cluster. The alarm must still clear afterwards.
-    ///
-    /// EXEMPTION: Drills. The alarms `lvs-too-few` and `lvs-real-server` are allowed during a `silence` drill. Reason: The
-    /// drill's fault also blocks the target node's checks of its real servers.
     #[must_use]
     pub fn expects_alarm(self, alarm: &str) -> bool {
         use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence, Switchover};
         let causes: &[Self] = match alarm {
             "redundancy-lost" | "no-standby" => &[Crash, Silence, Balancer, Link, Api],
-            "link-down" | "no-majority" | "no-candidate" | "lvs" | "seamless" => {
-                &[Crash, Silence, Link]
-            }
+            "link-down" | "no-majority" | "no-candidate" | "lvs" => &[Crash, Silence, Link],
+            "seamless" => &[Crash, Silence, Balancer, Link],
             // `max_outage` limits the outage that these alarms report.
             "not-serving" | "vip-unreachable" | "probe-unanswered" => {
                 &[Switchover, Crash, Silence, Balancer]

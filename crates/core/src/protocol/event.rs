@@ -230,6 +230,8 @@ pub enum EventKind {
     DrillStarted {
         /// The drill that started.
         drill: Drill,
+        /// The groups of which the drill's target is master.
+        led: Vec<GroupId>,
     },
     /// The cluster was stable, and the drill's fault is being injected.
     DrillStruck {

@@ -48,6 +48,17 @@ fn idle_cluster() -> Net {
 }
 
 #[test]
+fn observer_learns_which_groups_the_target_of_a_drill_is_master_of() {
+    for (node, expected) in [(A, vec![WEB]), (B, vec![])] {
+        let (mut net, drill) = (idle_cluster(), Drill { node, ..drill(1) });
+        assert_eq!(drill_step(&mut net, node, W, DrillStep::Open, drill), Ok(Done::Accepted));
+
+        let started = EventKind::DrillStarted { drill, led: expected };
+        assert!(net.journal.iter().any(|(_, by, it)| *by == W && it.kind == started), "{node:?}");
+    }
+}
+
+#[test]
 fn running_drill_blocks_other_drills() {
     let mut net = idle_cluster();
     for to in [A, B, W] {

@@ -152,7 +152,7 @@ impl Translator {
             }
             ("failover", None, describe_failover(failover, &names)?)
         } else {
-            if let EventKind::DrillStarted { drill } = &event.kind {
+            if let EventKind::DrillStarted { drill, .. } = &event.kind {
                 self.drill = Some(*drill);
             } else if matches!(event.kind, EventKind::DrillFinished { .. }) {
                 self.drill = None;
