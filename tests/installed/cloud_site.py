@@ -93,8 +93,10 @@ class CloudSite(InstalledCluster[Machine]):
             require(status["verdict"]["level"] == "ok" and not pages, f"{machine.name} is not OK, or pages")
 
 
-def run_cases(cases: list[str], run_case: Callable[[str, Path], None], description: str | None) -> int:
-    """Runs the calling script again, in isolation, for each case that its command line selects."""
+def run_cases(
+    cases: list[str], run_case: Callable[[str, Path], None], description: str | None, seconds: int = 600
+) -> int:
+    """Runs the calling script again, in isolation, for each case that its command line selects, for at most `seconds`."""
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument(
         "word", nargs="?", default="", help=f"run only the cases that contain this word: {', '.join(cases)}"
@@ -111,7 +113,7 @@ def run_cases(cases: list[str], run_case: Callable[[str, Path], None], descripti
 
     with tempfile.TemporaryDirectory(prefix="vipward-site-") as directory, ThreadPoolExecutor(CLUSTERS_AT_ONCE) as pool:
         layer = image.build(Path(directory), Path(os.environ.get("VIPWARD", TARGET / "debug/vipward")))
-        results = pool.map(lambda name: isolated("-u", sys.argv[0], name, "--inside", layer), selected)
+        results = pool.map(lambda name: isolated("-u", sys.argv[0], name, "--inside", layer, seconds=seconds), selected)
         for name, done in zip(selected, results, strict=True):
             judged(name, f"exit code {done.returncode}\n{done.stdout}" if done.returncode else "")
     return summarize()

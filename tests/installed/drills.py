@@ -20,7 +20,7 @@ from harness.commands import REPOSITORY  # noqa: E402
 from harness.site import Machine, build_router  # noqa: E402
 from harness.waiting import eventually, require, wait  # noqa: E402
 
-KINDS = ["link", "api", "busy", "switchover", "crash", "balancer", "silence"]
+KINDS = ["switchover", "crash", "balancer", "silence", "link", "api", "busy"]
 PRIVATE_IPS = {"lb-a": "10.0.1.20", "lb-b": "10.0.1.21"}
 SECONDARY_IPS = ["10.0.1.50", "10.0.1.51"]
 SETTINGS = """
@@ -33,6 +33,7 @@ moves_per_hour = 100
 """
 # A busy test machine can delay the observer's requests, and the manual then advises to repeat the drill.
 ATTEMPTS = 3
+TIME_LIMIT_SECONDS = 2400
 
 
 class Site(InstalledCluster[Machine]):
@@ -120,4 +121,4 @@ def run_case(layout: str, layer: Path) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run_cases(["pair", "active-active"], run_case, __doc__))
+    sys.exit(run_cases(["pair", "active-active"], run_case, __doc__, TIME_LIMIT_SECONDS))
