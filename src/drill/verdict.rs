@@ -204,11 +204,16 @@ fn check_outage(
 }
 
 fn check_nodes(report: &Report, failures: &mut Findings, doubts: &mut Findings) {
-    let Report { node, after, unchecked_nodes, .. } = report;
+    let Report { node, after, unexpected_alarms, unchecked_nodes, .. } = report;
     if after.ready_after_ms.is_none() {
         failures.add("not-recovered", format!("{node} did not recover after the fault"));
     }
 
+    // Only a stored report has such alarms. It is judged again when it has measurements from another machine.
+    if !unexpected_alarms.is_empty() {
+        let alarms = list_alarms(unexpected_alarms);
+        failures.add("unexpected-alarm", format!("unexpected alarms were raised: {alarms}"));
+    }
     if !after.cluster_alarms.is_empty() {
         let alarms = list_alarms(&after.cluster_alarms);
         failures.add("active-alarm", format!("alarms are still active: {alarms}"));
@@ -394,6 +399,8 @@ mod tests {
             (it.moves[0].verified, probe(it).serving_at_end) = (None, None);
         };
         assert_eq!(judged(earlier), "passed");
+        let with_alarm = |it: &mut Report| it.unexpected_alarms.push(NodeAlarm::default());
+        assert_eq!(judged(with_alarm), "failed unexpected-alarm");
     }
 
     #[test]
