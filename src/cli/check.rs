@@ -1,6 +1,7 @@
 //! `vipward check`: validates the configuration file on any machine. With `--cloud`, also checks this machine, the peer
 //! links and the cloud.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -13,7 +14,7 @@ use vipward_admin::api::{
 use vipward_aws::arbiter::Arbiter;
 use vipward_cloud::{AddressProvider, command};
 use vipward_config::{self as config, Config, NodeChoice};
-use vipward_core::{BootId, CheckState, NodeId, Standing, WriteBudget};
+use vipward_core::{AlarmName, BootId, CheckState, NodeId, Standing, Warning, WriteBudget};
 use vipward_transport::{self as transport, LinkReport};
 
 use super::print::err;
@@ -25,6 +26,17 @@ const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a daemon that is still starting, in addition to its voting delay.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The alarms that fail the check.
+const FAILING_ALARMS: [AlarmName; 2] = [AlarmName::LinkAddress, AlarmName::ConfigUnreadable];
+/// The other alarms that no test of this command repeats.
+const MENTIONED_ALARMS: [AlarmName; 5] = [
+    AlarmName::ConfigDrift(NodeId(0)),
+    AlarmName::ConfigPulled,
+    AlarmName::ConfigUnapplied,
+    AlarmName::HookFailed,
+    AlarmName::ServiceCertificate,
+];
 
 mod consistency;
 mod kernel;
@@ -139,12 +151,13 @@ async fn move_here(identified: &NodeIdentity, id: &str) -> Exit {
 
 async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
     let NodeIdentity { config, name, me } = identified;
-    let mut findings = Findings::default();
+    let printed = config.warnings.iter().map(|warning| warning.message().to_owned()).collect();
+    let mut findings = Findings { printed, ..Findings::default() };
     let certificates = check_certificate(config, name, &mut findings);
 
     let daemon = Client::new(&config.admin.socket);
     machine::check_signals(config, *me, &mut findings).await;
-    machine::check_ipv6(config, *me).await;
+    machine::check_ipv6(config, *me, &mut findings).await;
     if let Some(warning) = super::network_refresh::warning(config, *me) {
         err(format_args!("warning: {warning}"));
     }
@@ -160,9 +173,16 @@ async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
     captured.errors.iter().for_each(|error| findings.problem(error));
 
     let status = status_after_startup(&daemon).await;
-    let is_discovered = site::check(config, *me, status.as_ref().ok(), &mut findings).await;
-    service::check(config, *me, status.as_ref().ok(), is_discovered).await;
-    if let (Ok(status), Ok(report)) = (status, daemon.check().await) {
+    let is_discovered = site::check(config, *me, &mut findings).await;
+    service::check(config, *me, status.as_ref().ok(), is_discovered, &mut findings).await;
+
+    // The daemon's tests update its warnings, and it has capabilities that this command may lack.
+    let (report, status) = (daemon.check().await, daemon.status().await);
+    for warning in status.iter().flat_map(|status| &status.warnings) {
+        findings.warn_once(&warning.message, warning);
+    }
+
+    if let (Ok(status), Ok(report)) = (status, report) {
         if let Ok((_, node)) = config.node(name) {
             machine::check_egress_routes(config, node, &mut findings).await;
         }
@@ -239,12 +259,32 @@ struct Findings {
     problems: usize,
     /// Whether a peer's machine did not respond at all, so that a firewall may be blocking the link.
     has_silent_link: bool,
+    /// The messages of the warnings so far. This command and the daemon can find the same one.
+    printed: BTreeSet<String>,
 }
 
 impl Findings {
     fn problem(&mut self, text: &str) {
         self.problems += 1;
         err(format_args!("error: {text}"));
+    }
+
+    /// Reports a warning that this command has found itself. Only such a warning can fail the check, because the
+    /// daemon's may be a minute old.
+    fn warning(&mut self, Warning { name, message, .. }: Warning) {
+        let line = format!("{}: {message}", name.as_str());
+        if name.fails_check() {
+            self.printed.insert(message);
+            self.problem(&line);
+        } else {
+            self.warn_once(&message, line);
+        }
+    }
+
+    fn warn_once(&mut self, message: &str, line: impl Display) {
+        if self.printed.insert(message.to_owned()) {
+            err(format_args!("warning: {line}"));
+        }
     }
 
     fn good(&mut self, text: impl Display) {
@@ -346,6 +386,9 @@ async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
 
     let problems = cloud.full_preflight().await;
     cloud.preflight_findings(problems).iter().for_each(|finding| findings.cloud(finding));
+    for warning in cloud.preflight_warnings() {
+        findings.warning(Warning { message: cloud.preflight_details(&warning.message), ..warning });
+    }
     cloud
         .fencing_findings(&identified.config)
         .await
@@ -389,19 +432,15 @@ fn check_with_daemon(
             }
         }
     }
-    for alarm in status.alarms.iter().filter(|alarm| alarm.name == "link-address") {
-        findings.problem(&alarm.message);
-    }
 
     machine::report_checks(&status.checks, &mut findings);
-    for remark in &status.remarks {
-        err(format_args!("warning: consistency: {remark}"));
-    }
-    let is_warning = |name: &str| name.starts_with("config-") || name == "hook-failed";
-    for alarm in status.alarms.iter().filter(|alarm| is_warning(&alarm.name)) {
-        match alarm.name.as_str() {
-            "config-unreadable" => findings.problem(&format!("{}: {}", alarm.name, alarm.message)),
-            name => err(format_args!("warning: {name}: {}", alarm.message)),
+    for alarm in &status.alarms {
+        let is_among = |names: &[AlarmName]| names.iter().any(|name| alarm.name == name.as_str());
+        let line = format!("{}: {}", alarm.name, alarm.message);
+        if is_among(&FAILING_ALARMS) {
+            findings.problem(&line);
+        } else if is_among(&MENTIONED_ALARMS) {
+            err(format_args!("warning: {line}"));
         }
     }
 

@@ -54,7 +54,7 @@ fn page(document: &ExplainDocument) -> String {
         let fails = width(&mut cases.iter().map(|case| &case.fails)).max("failure".len());
         let _ = writeln!(page, "\n{FAINT}{:<fails$}  result{FAINT:#}", "failure");
         for case in cases {
-            let style = if case.then.contains("OUTAGE") { BAD } else { anstyle::Style::new() };
+            let style = if case.outage { BAD } else { anstyle::Style::new() };
             let _ = writeln!(page, "{:<fails$}  {style}{}{style:#}", case.fails, case.then);
         }
     }
@@ -106,6 +106,7 @@ mod tests {
         let case = |fails: &str, then: &str| FailureCaseDocument {
             fails: fails.into(),
             then: then.into(),
+            outage: false,
         };
         let document = ExplainDocument {
             group: "web".into(),

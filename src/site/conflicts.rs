@@ -8,19 +8,20 @@ use std::net::IpAddr;
 
 use futures_util::{StreamExt as _, stream};
 use vipward_config::{Address, Config};
-use vipward_core::NodeId;
+use vipward_core::{NodeId, Warning, WarningName};
 use vipward_host::kernel::address_owners;
 
 /// How many addresses a command queries at a time.
 const CONCURRENT_QUERIES: usize = 16;
 
 /// Queries every announced VIP of the node `me`. A peer is recognized by the MAC addresses of its links.
-pub(crate) async fn conflicts_on_lan(config: &Config, me: NodeId) -> Vec<String> {
+pub(crate) async fn conflicts_on_lan(config: &Config, me: NodeId) -> Vec<Warning> {
     let query = |(ip, interface)| async move {
         let mut owners = match address_owners(ip, interface).await {
             Ok(owners) => owners,
             Err(error) => {
-                return Some(format!("cannot test whether the VIP {ip} is in use: {error}"));
+                let message = format!("cannot test whether the VIP {ip} is in use: {error}");
+                return Some(WarningName::VipInUse.with(message));
             }
         };
 
@@ -29,7 +30,7 @@ pub(crate) async fn conflicts_on_lan(config: &Config, me: NodeId) -> Vec<String>
                 owners = &owners - &address_owners(link.ip(), None).await.unwrap_or_default();
             }
         }
-        describe(ip, owners, "unless that is one of the load balancers, remove the address there")
+        describe(ip, owners)
     };
 
     let results = stream::iter(announced(config, me)).map(query).buffered(CONCURRENT_QUERIES);
@@ -41,12 +42,12 @@ pub(crate) async fn conflicts_as_owner(
     config: &Config,
     me: NodeId,
     owned: &[IpAddr],
-) -> Vec<String> {
+) -> Vec<Warning> {
     let mut conflicts = Vec::new();
     for (ip, interface) in announced(config, me) {
         if owned.contains(&ip) {
             let owners = address_owners(ip, interface).await.unwrap_or_default();
-            conflicts.extend(describe(ip, owners, "remove the address there"));
+            conflicts.extend(describe(ip, owners));
         }
     }
     conflicts
@@ -62,8 +63,13 @@ fn announced(config: &Config, me: NodeId) -> Vec<(IpAddr, Option<&str>)> {
     announced.collect()
 }
 
-fn describe(ip: IpAddr, owners: BTreeSet<String>, fix: &str) -> Option<String> {
+fn describe(ip: IpAddr, owners: BTreeSet<String>) -> Option<Warning> {
     let owners = Vec::from_iter(owners).join(" and ");
     (!owners.is_empty())
-        .then(|| format!("the VIP {ip} is already in use at the MAC address {owners}; {fix}"))
+        .then(|| {
+        WarningName::VipInUse.with(format!(
+            "the VIP {ip} is already in use at the MAC address {owners}; unless that is the group's master, remove the \
+             address there"
+        ))
+    })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use vipward_config::Config;
-use vipward_core::{CheckId, NodeId};
+use vipward_core::{CheckId, NodeId, Warning, WarningName};
 use vipward_discovery::Proxy;
 use vipward_host::checks::FailureReasons;
 use vipward_sys::clock;
@@ -18,7 +18,7 @@ pub(crate) fn limited_checks_warning(
     config: &Config,
     me: NodeId,
     results: &FailureReasons,
-) -> Option<String> {
+) -> Option<Warning> {
     let is_limited = |id| {
         let limited_at = results.last_run(id).and_then(|run| run.limited_at);
         limited_at.is_some_and(|at| clock::now().since(at) < WARNING_PERIOD)
@@ -31,12 +31,12 @@ pub(crate) fn limited_checks_warning(
 }
 
 /// The warning that a limit rejects the checks with these `names`.
-pub(crate) fn rejection_warning(config: &Config, proxy: Proxy, names: &str) -> String {
-    format!(
+pub(crate) fn rejection_warning(config: &Config, proxy: Proxy, names: &str) -> Warning {
+    WarningName::CheckLimited.with(format!(
         "{}'s rate limit for each client rejects these checks, which count as passed: {names}; {}",
         proxy.name(),
         exemption(config, proxy)
-    )
+    ))
 }
 
 /// The change that exempts the checks and the probes.

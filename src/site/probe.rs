@@ -16,7 +16,6 @@ use vipward_host::site::{Description, Observer, Report};
 use vipward_sys::http::HttpClient;
 use vipward_sys::terminal::printable;
 
-use super::fit::review_checks;
 use super::{client_address, destinations, local_addresses, monitored};
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
@@ -52,14 +51,13 @@ pub(crate) fn untested_warning(config: &Config, me: NodeId) -> Option<CheckFindi
         .then(|| CheckFinding { severity: FindingSeverity::Warning, message: UNTESTED.into() })
 }
 
-/// Tests the probes of this node's groups for `vipward wait`. A request that cannot be made is only a warning, as is
-/// a comparative check that reaches no backend.
+/// Tests the probes of this node's groups for `vipward wait`. A request that cannot be made is only a warning.
 pub(crate) async fn findings(config: &Config, me: NodeId) -> Vec<CheckFinding> {
-    if !has_site_test(config, me) {
-        return Vec::new();
-    }
     let groups = config.groups.iter().filter(|group| group.includes(me));
     let probes: Vec<_> = groups.filter_map(|group| Some((group, group.probe.as_ref()?))).collect();
+    if probes.is_empty() {
+        return Vec::new();
+    }
 
     // The change under test may have replaced the listeners.
     let found = spawn_blocking(Discovery::run).await.unwrap_or_default();
@@ -87,13 +85,7 @@ pub(crate) async fn findings(config: &Config, me: NodeId) -> Vec<CheckFinding> {
             }
         });
     }
-
-    let listeners = balancer.map_or(&[][..], |balancer| &balancer.listeners);
-    let (mut findings, warnings) =
-        tokio::join!(join_all(tests), review_checks(config, me, listeners));
-    let severity = FindingSeverity::Warning;
-    findings.extend(warnings.into_iter().map(|message| CheckFinding { severity, message }));
-    findings
+    join_all(tests).await
 }
 
 /// Sends the request of the group's `probe` to `balancer`.

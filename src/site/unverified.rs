@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use vipward_config::{CheckKind, Config};
-use vipward_core::NodeId;
+use vipward_core::{NodeId, Warning, WarningName};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_sys::terminal::printable;
 
@@ -16,7 +16,7 @@ pub(crate) fn unverified(
     me: NodeId,
     found: &Discovery,
     monitored: Option<&Balancer>,
-) -> Vec<String> {
+) -> Vec<Warning> {
     let patterns = config.consistency.patterns();
     if patterns.roots().is_empty() || !config.groups.iter().any(|group| group.includes(me)) {
         return Vec::new();
@@ -54,5 +54,5 @@ pub(crate) fn unverified(
     });
 
     warnings.extend(second.and_then(second_program_warning));
-    warnings.iter().map(|warning| printable(warning)).collect()
+    warnings.iter().map(|warning| WarningName::FilesUncompared.with(printable(warning))).collect()
 }

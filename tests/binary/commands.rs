@@ -146,7 +146,7 @@ fn check_cloud_tests_the_permissions_for_a_failover() {
     // Unreachable peers are only warnings, because they may not have started yet.
     let ran = plan.check(0, &["--cloud"]).exits(0);
     // The address has no association yet, so one of the two calls cannot be tested.
-    assert!(ran.stderr.contains("permission unproven: DisassociateAddress"), "{ran:?}");
+    assert!(ran.stderr.contains("permission-unproven: DisassociateAddress"), "{ran:?}");
     assert!(!ran.stdout.contains("is permitted"), "{ran:?}");
 
     // The discovered IDs can be copied into the file.

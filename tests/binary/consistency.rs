@@ -348,6 +348,7 @@ fn status_warns_of_a_file_that_changed_without_a_reload() {
         it["reboot_warnings"][0]["node"] == "lb-b"
     });
     let shown = cluster.ask(1, &["status"]).exits(0).stdout;
+    assert!(shown.contains("warning: settings-unloaded: lb-b may be quarantined"), "{shown}");
     assert!(shown.contains("vipward.toml has changed since it was loaded"), "{shown}");
 }
 

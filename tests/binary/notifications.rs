@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::fixture::{
-    Cluster, PATIENCE, Plan, Ran, WITNESS, http, serve, vipward, wait_for, wait_until,
+    Cluster, PATIENCE, Plan, Ran, WITNESS, get, http, serve, vipward, wait_for, wait_until,
 };
 
 const TOKEN: &str = "s3cr3t-token";
@@ -99,6 +99,38 @@ fn a_webhook_reports_a_failover_once_and_alarms_as_they_change() {
     cluster.start_again(0);
     assert_eq!(receiver.wait("lb-b", "alarm-cleared", "no-standby")["group"], "web");
     assert_eq!(receiver.bodies(is_failover).len(), 1);
+}
+
+#[test]
+fn a_warning_reaches_the_commands_and_the_metrics_but_no_webhook_or_peer() {
+    let mut plan = Plan::new();
+    plan.config += &format!("\n[consistency]\nfiles = [{:?}]\n", plan.path("absent/*.conf"));
+    let receiver = Receiver::start(&mut plan, "");
+    let cluster = start_without_alarms(plan);
+
+    let (major, minor) = ("files-uncompared", "consistency-unmatched");
+    for name in [major, minor] {
+        let line = format!("vipward_warning{{name=\"{name}\"}} 1");
+        wait_until(&line, || {
+            get(cluster.plan.admin(1), "/metrics").unwrap().text().contains(&line)
+        });
+    }
+
+    let counts =
+        |text: &str| [major, minor].map(|name| text.matches(&format!("warning: {name}: ")).count());
+    assert_eq!(counts(&cluster.ask(1, &["status"]).exits(0).stdout), [1, 0]);
+    assert_eq!(counts(&cluster.ask(1, &["status", "--long"]).exits(0).stdout), [1, 1]);
+    assert_eq!(counts(&cluster.ask(1, &["wait"]).exits(0).stderr), [0, 0]);
+
+    let checked = cluster.plan.check(1, &["--cloud"]).exits(1).stderr;
+    assert_eq!(counts(&checked), [1, 1], "{checked}");
+    assert!(checked.contains("error: consistency-ineffective: "), "{checked}");
+
+    cluster.wait_status(0, "no alarm of the peer", |it| {
+        it["peers"][0]["alarms"] == serde_json::json!([])
+    });
+    let sent = Value::from(receiver.bodies(|_| true)).to_string();
+    assert!(!sent.contains(major) && !sent.contains("matches no file"), "{sent}");
 }
 
 #[test]

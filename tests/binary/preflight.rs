@@ -57,7 +57,7 @@ fn displacing_an_own_elastic_ip_is_a_warning_if_api_calls_do_not_use_it() {
     let standby = cluster.plan.check(1, &["--cloud"]).exits(0);
     assert!(standby.stderr.contains(warning), "{standby:#?}");
     let page = cluster.ask(1, &["status"]).stdout;
-    assert!(page.contains("preflight warning"), "{page}");
+    assert!(page.contains("warning: cloud-setup: "), "{page}");
     // The master's interface has only the cluster's VIP.
     let master = cluster.plan.check(0, &["--cloud"]).exits(0);
     assert!(!master.stderr.contains("Elastic IP"), "{master:#?}");

@@ -139,7 +139,7 @@ fn an_unproven_permission_is_reported_and_does_not_block_a_switchover() {
 
     let checked = cluster.plan.check(1, &["--cloud"]).exits(0);
     assert!(
-        checked.stderr.contains("permission unproven: 4711: there is no dry run"),
+        checked.stderr.contains("permission-unproven: 4711: there is no dry run"),
         "{checked:#?}"
     );
     assert!(!checked.stdout.contains("is permitted"), "{checked:#?}");

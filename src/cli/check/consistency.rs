@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use vipward_core::WarningName;
 use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings, scan_once};
 use vipward_manifest::EntryName;
 use vipward_sys::accounts::Accounts;
@@ -29,7 +30,7 @@ pub(super) async fn check(identified: &NodeIdentity, path: &Path, findings: &mut
         entries => format!("consistency: {entries} entries are compared"),
     });
     for remark in scan.remarks {
-        err(format_args!("warning: consistency: {remark}"));
+        findings.warning(WarningName::ConsistencyUnmatched.with(remark));
     }
 
     let accounts = Accounts::read();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::task::spawn_blocking;
 use vipward_admin::api::CheckDocument;
 use vipward_config::{Address, Config, Node};
-use vipward_core::{CheckEffect, CheckState, NodeId};
+use vipward_core::{CheckEffect, CheckState, NodeId, WarningName};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_host::checks::{self, CheckOutcome};
 use vipward_host::kernel;
@@ -65,8 +65,7 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
             CheckOutcome::Passed => findings.good(format_args!("check {name}: passes")),
             CheckOutcome::Limited => {
                 if let Some(balancer) = &balancer {
-                    let warning = site::rejection_warning(config, balancer.proxy, &name);
-                    err(format_args!("warning: {warning}"));
+                    findings.warning(site::rejection_warning(config, balancer.proxy, &name));
                 }
             }
             CheckOutcome::Failed(why) if check.effect == CheckEffect::Fatal => {
@@ -139,11 +138,11 @@ pub(super) async fn check_signals(config: &Config, me: NodeId, findings: &mut Fi
 }
 
 /// Warns about host settings that would keep clients of an IPv6 VIP from being served.
-pub(super) async fn check_ipv6(config: &Config, me: NodeId) {
+pub(super) async fn check_ipv6(config: &Config, me: NodeId, findings: &mut Findings) {
     match kernel::ipv6_problems(config, me).await {
         Ok(problems) => {
             for problem in problems {
-                err(format_args!("warning: IPv6: {problem}"));
+                findings.warning(WarningName::VipRouting.with(problem.to_string()));
             }
         }
         Err(error) => err(format_args!("warning: IPv6: cannot read the host's settings: {error}")),
@@ -171,7 +170,11 @@ pub(super) async fn check_egress_routes(config: &Config, me: &Node, findings: &m
         Ok(strays) if strays.is_empty() => {
             findings.good("routes: traffic from each address that this node has now leaves through its own interface");
         }
-        Ok(strays) => strays.iter().for_each(|stray| err(format_args!("warning: routes: {stray}"))),
+        Ok(strays) => {
+            for stray in strays {
+                findings.warning(WarningName::VipRouting.with(stray.to_string()));
+            }
+        }
         Err(error) => err(format_args!("warning: routes: cannot read the routing table: {error}")),
     }
 }

@@ -9,6 +9,7 @@ use vipward_host::checks::targeted_vip;
 use vipward_host::consistency::certificate_warnings;
 
 use super::super::print::err;
+use super::Findings;
 
 /// Warns about checks that connect to a VIP, and about certificates. Only a running daemon's `status` has the
 /// addresses of Elastic IPs.
@@ -17,25 +18,20 @@ pub(super) async fn check(
     me: NodeId,
     status: Option<&StatusDocument>,
     is_discovered: bool,
+    findings: &mut Findings,
 ) {
     let addresses = status.iter().flat_map(|it| &it.groups).flat_map(|group| &group.addresses);
     let read = addresses.filter_map(|it| it.address.as_ref()?.parse().ok());
     let vips: Vec<IpAddr> = config.vips().chain(read).collect();
 
     for check in config.checks_of(me) {
-        let warning = targeted_vip(check, &vips).await.map(|vip| check.vip_warning(vip));
-        let is_new = |text: &String| config.warnings.iter().all(|it| it.message() != text);
-        if let Some(warning) = warning.filter(is_new) {
-            err(format_args!("warning: {warning}"));
+        if let Some(vip) = targeted_vip(check, &vips).await {
+            let warning = check.vip_warning(vip);
+            findings.warn_once(&warning, &warning);
         }
     }
 
     for warning in certificate_warnings(config, me, is_discovered).await {
         err(format_args!("warning: {warning}"));
-    }
-
-    let alarms = status.iter().flat_map(|it| &it.alarms);
-    for alarm in alarms.filter(|alarm| alarm.name == "service-certificate") {
-        err(format_args!("warning: {}", alarm.message));
     }
 }

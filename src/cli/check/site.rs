@@ -1,9 +1,8 @@
 //! The part of `vipward check --cloud` that compares the configuration with the running load balancer and the LAN.
 
 use tokio::task::spawn_blocking;
-use vipward_admin::api::StatusDocument;
 use vipward_config::{Config, Group};
-use vipward_core::NodeId;
+use vipward_core::{NodeId, WarningName};
 use vipward_discovery::{Balancer, Discovery, Files};
 use vipward_host::checks::health_listener;
 use vipward_host::consistency::Settings;
@@ -12,35 +11,30 @@ use vipward_manifest::{EntryName, ExternalInputs, Patterns, Scanner};
 use super::{Findings, patterns};
 use crate::cli::print::err;
 use crate::site::probe::Failure;
-use crate::site::{self, GapKind, fit};
+use crate::site::{self, fit};
 
 const PACKAGE_FILES: [&str; 2] = ["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
 
 /// Returns whether the load balancer's listeners were discovered.
-pub(super) async fn check(
-    config: &Config,
-    me: NodeId,
-    status: Option<&StatusDocument>,
-    findings: &mut Findings,
-) -> bool {
+pub(super) async fn check(config: &Config, me: NodeId, findings: &mut Findings) -> bool {
     let groups: Vec<&Group> = config.groups.iter().filter(|it| it.includes(me)).collect();
     if groups.is_empty() {
         return false;
     }
 
     let found = spawn_blocking(Discovery::run).await.unwrap_or_default();
-    let mut errors = Vec::from_iter(ineffective_comparison(config, me));
+    let mut ineffective = ineffective_comparison(config, me);
     let mut warnings = site::conflicts_on_lan(config, me).await;
+    // The results of the tests that the daemon does not repeat.
+    let mut remarks = Vec::new();
 
     let balancer = site::monitored(config, me, &found);
     if let Some(balancer) = balancer {
         findings.good(format_args!("load balancer: {}", fit::headline(balancer)));
-        warnings.extend(fit::incomplete(balancer));
+        remarks.extend(fit::incomplete(balancer));
         warnings.extend(fit::review_checks(config, me, &balancer.listeners).await);
-        for gap in site::gaps(config, me, balancer) {
-            let list = if gap.kind == GapKind::Ineffective { &mut errors } else { &mut warnings };
-            list.push(gap.message);
-        }
+        warnings.extend(site::gaps(config, me, balancer));
+        remarks.extend(site::accepted_gaps(config, me, balancer));
 
         for check in config.checks_of(me) {
             if let Some(address) = health_listener(check, balancer) {
@@ -56,15 +50,18 @@ pub(super) async fn check(
         let checks: Vec<_> = config.checks_of(me).cloned().collect();
         let survey =
             site::certificates::survey(balancer.clone().into(), &destinations, &checks, None).await;
-        warnings.extend([survey.expiring, survey.expiring_with_check, survey.unmonitored].concat());
+        remarks.extend([survey.expiring, survey.expiring_with_check].concat());
+        let unmonitored = survey.unmonitored.into_iter();
+        warnings
+            .extend(unmonitored.map(|message| WarningName::CertificateUnmonitored.with(message)));
 
         for group in groups {
-            warnings.extend(try_probe(config, group, me, balancer, findings).await);
+            remarks.extend(try_probe(config, group, me, balancer, findings).await);
         }
-    } else if let Some(problem) = unused_files(config, &found).filter(|_| errors.is_empty()) {
-        errors.push(problem);
+    } else if let Some(problem) = unused_files(config, &found).filter(|_| ineffective.is_none()) {
+        ineffective = Some(problem);
     } else if !config.consistency.files.is_empty() {
-        warnings.push(format!(
+        remarks.push(format!(
             "the load balancer's files and listeners are unknown: {}",
             fit::why_unknown(&found)
         ));
@@ -72,19 +69,11 @@ pub(super) async fn check(
 
     let unknown = Files::default();
     let files = balancer.map_or(&unknown, |balancer| &balancer.files);
-    warnings.extend(patterns::warnings(&config.consistency, files));
+    remarks.extend(patterns::warnings(&config.consistency, files));
+    warnings.extend(ineffective.map(|problem| WarningName::ConsistencyIneffective.with(problem)));
 
-    // The daemon has capabilities that this command may lack.
-    for warning in status.iter().flat_map(|it| &it.site_warnings) {
-        let problem = warning.split(';').next().unwrap_or_default();
-        let is_of_file = config.warnings.iter().any(|of_file| of_file.message() == warning);
-        if !is_of_file && !warnings.iter().chain(&errors).any(|it| it.starts_with(problem)) {
-            warnings.push(warning.clone());
-        }
-    }
-
-    warnings.iter().for_each(|it| err(format_args!("warning: {it}")));
-    errors.iter().for_each(|it| findings.problem(it));
+    remarks.iter().for_each(|remark| err(format_args!("warning: {remark}")));
+    warnings.into_iter().for_each(|warning| findings.warning(warning));
     balancer.is_some_and(|it| !it.listeners.is_empty())
 }
 

@@ -47,10 +47,12 @@ pub(super) fn examine(
     let balancer = site::monitored(config, *me, &found);
 
     let mut warnings = Vec::from_iter(fit::access_warning(&private));
-    warnings.extend(
-        balancer.into_iter().flat_map(|it| site::gaps(config, *me, it)).map(|it| it.message),
-    );
-    warnings.extend(block_on(site::conflicts_on_lan(config, *me)).unwrap_or_default());
+    if let Some(balancer) = balancer {
+        warnings.extend(site::gaps(config, *me, balancer).into_iter().map(|gap| gap.message));
+        warnings.extend(site::accepted_gaps(config, *me, balancer));
+    }
+    let conflicts = block_on(site::conflicts_on_lan(config, *me)).unwrap_or_default();
+    warnings.extend(conflicts.into_iter().map(|conflict| conflict.message));
 
     let unit =
         balancer.and_then(stopping_unit).filter(|unit| !ORDERED_UNITS.contains(&unit.as_str()));

@@ -35,15 +35,13 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
             alarm.name, alarm.since, alarm.message
         )?;
     }
-    for remark in &status.remarks {
-        writeln!(text, "{FAINT}note{FAINT:#} {remark}")?;
-    }
 
     for group in &status.groups {
         write_group(text, group)?;
     }
     short::write_pending(text, status)?;
-    short::write_warnings(text, status)?;
+    super::lvs::write_unused_servers(text, status)?;
+    short::write_warnings(text, status.warnings.iter())?;
     writeln!(text)?;
     super::tested::write(text, &status.groups)?;
     super::tested::write_ignored(text, &status.ignored_facts)?;
@@ -92,12 +90,6 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     }
     for problem in &status.preflight.problems {
         writeln!(text, "\n{BAD}preflight{BAD:#} {problem}")?;
-    }
-    for reason in &status.preflight.unproven {
-        writeln!(text, "\npreflight: permission unproven: {reason}")?;
-    }
-    for warning in &status.preflight.warnings {
-        writeln!(text, "\n{BAD}preflight warning{BAD:#}: {warning}")?;
     }
 
     status.last_failover.as_ref().map_or(Ok(()), |failover| write_failover(text, failover))

@@ -125,8 +125,9 @@ mod tests {
         let lines = |level| {
             let verdict = json!({"group": "web", "level": level, "sentence": "lb-a serves", "able": [],
                 "why": ["a cause ".repeat(20)], "do": ["an action"]});
+            let warning = json!({"name": "-", "node": "-", "message": "a warning ".repeat(20), "minor": false});
             let status = json!({"verdict": verdict, "groups": [{"name": "web", "verdict": verdict}],
-                "site_warnings": vec!["a warning ".repeat(20); 10]});
+                "warnings": vec![warning; 10]});
 
             let text =
                 wrap::plain(&screen(&fixture::document(&status), StatusFormat::Short, (80, 24)));

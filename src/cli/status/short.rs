@@ -7,7 +7,7 @@ use std::path::Path;
 
 use vipward_admin::api::{
     AlarmDocument, CheckDocument, Client, FailoverDocument, GroupDocument, PeerAlarmDocument,
-    PeerDocument, StatusDocument, VerdictDocument,
+    PeerDocument, StatusDocument, VerdictDocument, WarningDocument,
 };
 use vipward_core::{Cause, CheckState, Level, OwnershipName, RoleName};
 use vipward_sys::duration::format_duration;
@@ -119,10 +119,8 @@ fn write_last_move(page: &mut String, status: &StatusDocument) -> fmt::Result {
 /// Failing checks, warnings and the state of the bridges.
 fn write_notes(page: &mut String, status: &StatusDocument) -> fmt::Result {
     write_reasons(page, status)?;
-    for warning in &status.preflight.warnings {
-        writeln!(page, "{BAD}preflight warning{BAD:#}: {warning}")?;
-    }
-    write_warnings(page, status)?;
+    super::lvs::write_unused_servers(page, status)?;
+    write_warnings(page, status.warnings.iter().filter(|warning| !warning.minor))?;
 
     super::bridge::write(page, status)?;
     write_pending(page, status)?;
@@ -153,11 +151,11 @@ fn roles(groups: &[GroupDocument]) -> String {
     }
 }
 
-/// Unused real servers, the nodes that their next reboot would quarantine, and gaps in the settings.
-pub(super) fn write_warnings(page: &mut String, status: &StatusDocument) -> fmt::Result {
-    super::lvs::write_unused_servers(page, status)?;
-    for warning in status.reboot_warnings.iter().map(|it| &it.message).chain(&status.site_warnings)
-    {
+pub(super) fn write_warnings<'a>(
+    page: &mut String,
+    warnings: impl Iterator<Item = &'a WarningDocument>,
+) -> fmt::Result {
+    for warning in warnings {
         writeln!(page, "\n{BAD}warning{BAD:#}: {warning}")?;
     }
     Ok(())
@@ -176,20 +174,12 @@ pub(super) fn write_pending(page: &mut String, status: &StatusDocument) -> fmt::
     Ok(())
 }
 
-/// This node's failing checks, each with its target, duration and reason. Omits a reason that a cause gives.
+/// This node's failing checks, each with its target, duration and reason.
 fn write_reasons(page: &mut String, status: &StatusDocument) -> fmt::Result {
-    let verdicts = || status.groups.iter().filter_map(|group| group.verdict.as_ref());
-    let is_named = |check: &CheckDocument| {
-        let described = format!("{} ({})", check.name, check.reason.as_deref().unwrap_or_default());
-        let mut causes = verdicts().flat_map(|verdict| &verdict.why);
-        causes.any(|cause| cause.starts_with(&status.node) && cause.contains(&described))
-    };
-
     for check in status.checks.iter().filter(|check| check.state == CheckState::Failing) {
         let CheckDocument { name, target, since, reason, .. } = check;
         let target = if target.is_empty() { String::new() } else { format!(" ({target})") };
-        let reason = reason.as_ref().filter(|_| !is_named(check));
-        let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
+        let reason = reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
         writeln!(page, "{BAD}check {name}{BAD:#}{target} failing for {}{reason}", age(since))?;
     }
     Ok(())

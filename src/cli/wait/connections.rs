@@ -1,15 +1,11 @@
 //! Reports the connections that a standby serves or lacks. They may last for days, so `vipward wait` does not wait for them.
 
-use std::time::Duration;
-
-use tokio::time::timeout;
-use vipward_admin::api::Client;
+use vipward_admin::api::StatusDocument;
 
 use crate::cli::print;
 
-pub(super) async fn report(client: &Client, time_limit: Duration) {
-    let Ok(Ok(status)) = timeout(time_limit, client.status()).await else { return };
-    if let Some(warning) = super::lvs_sync::warning(&status) {
+pub(super) fn report(status: &StatusDocument) {
+    if let Some(warning) = super::lvs_sync::warning(status) {
         print::err(format_args!("warning: {warning}"));
     }
 

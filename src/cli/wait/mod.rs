@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 use vipward_admin::api::{Client, ClientError, FindingSeverity};
-use vipward_core::RoleName;
+use vipward_core::{RoleName, WarningName};
 
 use self::conditions::{Condition, Unmet};
 use super::operator::report_client_error;
@@ -127,8 +127,15 @@ pub(super) async fn wait(
         );
     }
     notes.iter().for_each(|note| print::err(format_args!("note: {note}")));
-    if unmet.is_empty() {
-        connections::report(&Client::new(&daemon.socket()), MIN_RESPONSE_TIMEOUT).await;
+
+    let client = Client::new(&daemon.socket());
+    if let Ok(Ok(status)) = timeout(MIN_RESPONSE_TIMEOUT, client.status()).await {
+        let relevant =
+            status.warnings.iter().filter(|it| it.kind().is_some_and(WarningName::concerns_wait));
+        relevant.for_each(|warning| print::err(format_args!("warning: {warning}")));
+        if unmet.is_empty() {
+            connections::report(&status);
+        }
     }
     report(&unmet, limit, json)
 }

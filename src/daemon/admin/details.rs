@@ -14,7 +14,8 @@ impl AdminHandler {
         }
 
         let preflight = &mut document.preflight;
-        for message in preflight.problems.iter_mut().chain(&mut preflight.unproven) {
+        let listed = document.warnings.iter_mut().map(|warning| &mut warning.message);
+        for message in preflight.problems.iter_mut().chain(&mut preflight.unproven).chain(listed) {
             *message = self.cloud.provider().preflight_details(message);
         }
     }

@@ -33,9 +33,11 @@ use crate::daemon::heartbeat::event_loop::CoreRequest;
 use crate::daemon::host::bridge;
 use crate::daemon::host::facts::has_private_configuration;
 use crate::daemon::host::monitoring::HostMetrics;
+use crate::daemon::host::network_watch;
 use crate::daemon::lvs::directors::Directors;
 use crate::daemon::lvs::status;
 use crate::daemon::peers::queries::LinkPeers;
+use crate::daemon::site::discovery;
 use crate::daemon::telemetry::gauges::Gauges;
 use crate::drill::Archive;
 use crate::site;
@@ -78,9 +80,8 @@ pub(crate) struct AdminHandler {
     pub(crate) preflight_at: Mutex<Option<Timestamp>>,
     /// A change runs each health check ahead of its interval.
     pub(crate) run_checks: watch::Sender<()>,
-    /// Where the configuration does not fit the load balancer or the LAN.
-    pub(crate) site_warnings: Mutex<crate::daemon::site::discovery::Warnings>,
-    pub(crate) network: crate::daemon::host::network_watch::NetworkFindings,
+    pub(crate) stored_warnings: super::warnings::StoredWarnings,
+    pub(crate) network: crate::daemon::host::network_watch::NetworkWatch,
     pub(crate) unloaded_file: Mutex<Option<crate::daemon::reload::unloaded_file::UnloadedFile>>,
 }
 
@@ -128,10 +129,7 @@ impl AdminHandler {
         let status = self.status().await?;
         let names = Arc::clone(&self.names.borrow());
         let preflight_at = *self.preflight_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = self.consistency.snapshot();
-
-        let mut notes = self.cloud.provider().preflight_notes();
-        notes.warnings.extend(self.network.warnings());
+        let notes = self.cloud.provider().preflight_notes();
 
         let config = Arc::clone(&self.config.borrow());
         let (lvs, bridge) = (self.lvs.borrow().clone(), self.bridge.borrow().clone());
@@ -147,10 +145,8 @@ impl AdminHandler {
                 check_reason: &|check| self.reasons.get(check),
                 check_runs: &|check| self.reasons.is_runnable(check),
                 preflight_checked_ago: preflight_at.map(|at| clock::now().since(at)),
-                preflight_unproven: &notes.unproven,
-                preflight_warnings: &notes.warnings,
+                warnings: &self.warnings(&status),
                 is_simulated: self.cloud.provider().ec2().is_some_and(Ec2::is_simulated),
-                remarks: known.as_ref().map_or(&[], |known| &known.remarks),
                 lvs: lvs.as_deref().map(|view| {
                     // A former master's table still has the connections that the move has ended.
                     let group = status.groups.iter().find(|group| Some(group.group) == view.group);
@@ -164,18 +160,7 @@ impl AdminHandler {
             },
         );
 
-        document
-            .reboot_warnings
-            .extend(crate::daemon::reload::unloaded_file::warning(self, &document.node));
-        let warnings = self.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).all();
         document.ignored_facts.clone_from(&config.ignored_facts);
-        document.site_warnings.extend(warnings);
-        document.site_warnings.extend(config.lvs.iter().flat_map(|lvs| lvs.defects.clone()));
-        document.site_warnings.extend(site::limited_checks_warning(
-            &config,
-            self.me,
-            &self.reasons,
-        ));
         for group in &mut document.groups {
             group.probe = self.probes.borrow().get(&group.name).cloned();
         }
@@ -298,16 +283,16 @@ impl AdminHandler {
 
         findings.extend(status.and_then(|status| self.interval_finding(&status)));
         findings.extend(bridge::findings(&self.bridge.borrow()));
-        findings.extend(self.network.findings(&config, self.me).await);
+        network_watch::examine(self, &config).await;
         findings
     }
 
-    /// Tests this node's own load balancer for `vipward wait`.
+    /// Tests this node's own load balancer for `vipward wait`, and updates the warnings about it.
     async fn test_site(&self) -> Vec<CheckFinding> {
         let config = Arc::clone(&self.config.borrow());
         let (mut findings, certificates, (facts, added_names), checks) = tokio::join!(
             site::probe::findings(&config, self.me),
-            self.survey.findings(self),
+            self.survey.await_current(self),
             self.facts.findings(&config),
             self.repeat_comparative_checks(&config)
         );
@@ -319,11 +304,7 @@ impl AdminHandler {
         let (failures, severity) = (self.failures_of_change().await, FindingSeverity::Error);
         findings.extend(failures.into_iter().map(|message| CheckFinding { severity, message }));
 
-        let limited = site::limited_checks_warning(&config, self.me, &self.reasons);
-        let severity = FindingSeverity::Warning;
-        let compared = self.status().await.into_iter().flat_map(|status| status.site_warnings);
-        let warnings = compared.map(|warning| warning.to_string()).chain(limited);
-        findings.extend(warnings.map(|message| CheckFinding { severity, message }));
+        discovery::review_requests(self, &config).await;
         findings
     }
 

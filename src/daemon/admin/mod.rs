@@ -14,3 +14,4 @@ pub(super) mod socket_link;
 mod status_feed;
 pub(super) mod sync;
 pub(super) mod tuning;
+pub(super) mod warnings;

@@ -15,6 +15,7 @@ use vipward_cloud::{AddressProvider, CallExecutor, PreflightNotes, ProviderRespo
 use vipward_config::{Address, Config};
 use vipward_core::{
     AddressId, AddressKind, AssociationId, CallOutcome, ClaimMode, Condition, GroupId, Observation,
+    Warning, WarningName,
 };
 
 /// Executes cloud calls with the providers of the configuration.
@@ -144,22 +145,23 @@ impl ProviderSet {
         self.programs.preflight_details(public).unwrap_or_else(|| public.to_owned())
     }
 
-    /// Converts the problems of the preflight that has just run, and its notes, to findings of `vipward check --cloud`.
+    /// Converts the problems of the preflight that has just run to findings of `vipward check --cloud`.
     pub(crate) fn preflight_findings(&self, problems: Vec<String>) -> Vec<CheckFinding> {
-        let PreflightNotes { unproven, warnings, .. } = self.preflight_notes();
-        let passed = (problems.is_empty() && unproven.is_empty())
+        let passed = (problems.is_empty() && self.preflight_notes().unproven.is_empty())
             .then(|| (FindingSeverity::Ok, "every call that a failover needs is permitted".into()));
-
         let problems = problems
             .iter()
             .map(|problem| (FindingSeverity::Error, self.preflight_details(problem)));
-        let unproven = unproven
-            .iter()
-            .map(|reason| format!("permission unproven: {}", self.preflight_details(reason)));
-        let warnings = unproven.chain(warnings).map(|warning| (FindingSeverity::Warning, warning));
 
-        let all = passed.into_iter().chain(problems).chain(warnings);
+        let all = passed.into_iter().chain(problems);
         all.map(|(severity, message)| CheckFinding { severity, message }).collect()
+    }
+
+    /// The warnings of the last preflight, in their public form.
+    pub(crate) fn preflight_warnings(&self) -> Vec<Warning> {
+        let PreflightNotes { unproven, warnings, .. } = self.preflight_notes();
+        let unproven = unproven.iter().map(|reason| WarningName::PermissionUnproven.with(reason));
+        warnings.iter().map(|text| WarningName::CloudSetup.with(text)).chain(unproven).collect()
     }
 
     /// Returns a warning for each address that `claim = "fenced"` does not protect (rule: dependent elastic ip).

@@ -4,7 +4,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
-use vipward_admin::api::RebootWarningDocument;
+use vipward_core::{Warning, WarningName};
 use vipward_manifest::Hash;
 
 use crate::daemon::admin::handler::AdminHandler;
@@ -33,12 +33,14 @@ pub(crate) async fn watch(handler: Arc<AdminHandler>) {
     }
 }
 
-/// The warning for the status of the load balancer `node`.
-pub(crate) fn warning(handler: &AdminHandler, node: &str) -> Option<RebootWarningDocument> {
+/// The warning about the file, if this node is a load balancer.
+pub(crate) fn warning(handler: &AdminHandler) -> Option<Warning> {
     let unloaded = *handler.unloaded_file.lock().unwrap_or_else(PoisonError::into_inner);
     let unloaded = unloaded
         .filter(|it| handler.member && it.running == handler.consistency.shared_digest())?;
 
+    let names = Arc::clone(&handler.names.borrow());
+    let node = names.my_name();
     let message = match unloaded.is_valid {
         true => format!(
             "{node} may be quarantined at its next restart or reboot: its vipward.toml has changed since it was \
@@ -48,5 +50,5 @@ pub(crate) fn warning(handler: &AdminHandler, node: &str) -> Option<RebootWarnin
             "the daemon of {node} would not start again: its vipward.toml has become invalid; run `sudo vipward check`"
         ),
     };
-    Some(RebootWarningDocument { node: node.to_owned(), message })
+    Some(WarningName::SettingsUnloaded.with(message))
 }

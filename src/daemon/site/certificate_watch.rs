@@ -1,19 +1,20 @@
 //! Surveys the load balancer's certificates periodically, and after a reload, which may have replaced them.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::Check;
-use vipward_core::Timestamp;
+use vipward_core::{Timestamp, WarningName};
 use vipward_discovery::{Balancer, Listener};
 use vipward_manifest::Load;
 use vipward_sys::clock;
 
 use super::discovery::{EXAMINATION_INTERVAL, POLL_INTERVAL, is_running, latest_load};
 use crate::daemon::admin::handler::AdminHandler;
+use crate::daemon::admin::warnings::Examination;
 use crate::daemon::host::facts;
 use crate::site;
 use crate::site::certificates::{self, Survey};
@@ -47,17 +48,14 @@ struct FinishedSurvey {
 }
 
 impl SurveyProgress {
-    /// A warning about each certificate that has not been read, or an error if a short survey is still running.
-    pub(crate) async fn findings(&self, handler: &AdminHandler) -> Vec<CheckFinding> {
+    /// Awaits a short survey, and returns an error if it does not end in time. A long survey is only a warning.
+    pub(crate) async fn await_current(&self, handler: &AdminHandler) -> Option<CheckFinding> {
         let asked = clock::now();
         if !handler.reasons.balancer().is_some_and(|balancer| is_running(&balancer)) {
             // The load balancer may have been restarted since its last description.
             handler.reasons.rediscovery().request(REQUEST_TIMEOUT).await;
         }
-        let Some(balancer) = handler.reasons.balancer().filter(|balancer| is_running(balancer))
-        else {
-            return Vec::new();
-        };
+        let balancer = handler.reasons.balancer().filter(|balancer| is_running(balancer))?;
 
         let latest = latest_load(handler).await;
         let mut finished = self.finished.subscribe();
@@ -66,10 +64,15 @@ impl SurveyProgress {
         };
         self.wake.notify_one();
 
-        if !is_current(&finished.borrow())
-            && let Some(message) = long_survey_warning(certificates::paced_duration(&balancer))
+        // While `finished` is borrowed, no survey can end and have its warnings overwritten.
         {
-            return vec![CheckFinding { severity: FindingSeverity::Warning, message }];
+            let last = finished.borrow();
+            if !is_current(&last)
+                && let Some(warning) = long_survey_warning(certificates::paced_duration(&balancer))
+            {
+                set_warnings(handler, &[warning]);
+                return None;
+            }
         }
 
         let current = finished.wait_for(is_current);
@@ -79,20 +82,12 @@ impl SurveyProgress {
                 "the certificates of {} have not been read since its last reload, which may require a longer --timeout",
                 balancer.name
             );
-            return vec![CheckFinding { severity: FindingSeverity::Error, message }];
+            return Some(CheckFinding { severity: FindingSeverity::Error, message });
         };
 
         let exchange = handler.config.borrow().timing.heartbeat_interval() * EXCHANGE_HEARTBEATS;
         sleep((survey.ended + facts::POLL_INTERVAL + exchange).left(clock::now())).await;
-
-        let warnings = handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner);
-        let severity = FindingSeverity::Warning;
-        warnings
-            .certificates
-            .iter()
-            .cloned()
-            .map(|message| CheckFinding { severity, message })
-            .collect()
+        None
     }
 }
 
@@ -131,13 +126,14 @@ impl CertificateWatch {
                     examined = Some(subject).filter(|subject| subject.load == load);
                     due = clock::now() + interval(&survey, has_changed);
 
-                    self.set_warnings(survey.unmonitored.clone());
+                    let unmonitored = survey.unmonitored.clone();
                     self.latest.send_replace(Some(survey));
                     progress.finished.send_replace(Some(FinishedSurvey {
                         began,
                         ended: clock::now(),
                         load,
                     }));
+                    set_warnings(&self.handler, &unmonitored);
                 }
             }
             let _ = timeout(POLL_INTERVAL, progress.wake.notified()).await;
@@ -214,14 +210,14 @@ impl CertificateWatch {
         self.latest.send_modify(|latest| latest.iter_mut().for_each(Survey::withdraw_results));
 
         if let Some(warning) = long_survey_warning(duration) {
-            self.set_warnings(vec![warning]);
+            set_warnings(&self.handler, &[warning]);
         }
     }
+}
 
-    fn set_warnings(&self, warnings: Vec<String>) {
-        self.handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).certificates =
-            warnings;
-    }
+fn set_warnings(handler: &AdminHandler, messages: &[String]) {
+    let warnings = messages.iter().map(|message| WarningName::CertificateUnmonitored.with(message));
+    handler.stored_warnings.replace(Examination::Certificates, warnings.collect());
 }
 
 fn long_survey_warning(duration: Duration) -> Option<String> {

@@ -2,21 +2,22 @@
 //! health checks.
 
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use vipward_config::Config;
-use vipward_core::{NodeId, RoleName};
+use vipward_core::{NodeId, RoleName, Warning, WarningName};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::Load;
 use vipward_sys::{clock, procfs};
 
 use super::supply::lacks_checks;
 use crate::daemon::admin::handler::AdminHandler;
-use crate::site::{self, GapKind};
+use crate::daemon::admin::warnings::Examination;
+use crate::site;
 
 /// How often to look for a reason to repeat the examination early.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,19 +25,6 @@ pub(crate) const EXAMINATION_INTERVAL: Duration = Duration::from_secs(60);
 const SCAN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const UNRESOLVED_ADDRESS: &str = "the daemon cannot resolve a variable in a `bind` line of HAProxy, so a check of that listener \
     fails at `maxconn`; define the variable with `presetenv`, or in HAProxy's systemd unit where every user can read it";
-
-/// The status's warnings about the site, by the task that maintains them.
-#[derive(Default)]
-pub(crate) struct Warnings {
-    examination: Vec<String>,
-    pub(crate) certificates: Vec<String>,
-}
-
-impl Warnings {
-    pub(crate) fn all(&self) -> Vec<String> {
-        [self.examination.clone(), self.certificates.clone()].concat()
-    }
-}
 
 /// Examines the site periodically, and after a change to the compared files, this node's VIPs or the load balancer's workers.
 pub(crate) async fn watch(
@@ -83,12 +71,16 @@ pub(crate) async fn watch(
 
         warnings.extend(discover(&config, me, &handler).await);
         discovered.notify_one();
-        if let Some(balancer) = handler.reasons.balancer() {
-            warnings.extend(site::fit::review_checks(&config, me, &balancer.listeners).await);
-        }
-
-        handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner).examination = warnings;
+        handler.stored_warnings.replace(Examination::Discovery, warnings);
+        review_requests(&handler, &config).await;
     }
+}
+
+/// Updates the warnings about comparative checks and probes that reach no backend.
+pub(crate) async fn review_requests(handler: &AdminHandler, config: &Config) {
+    let Some(balancer) = handler.reasons.balancer() else { return };
+    let warnings = site::fit::review_checks(config, handler.me, &balancer.listeners).await;
+    handler.stored_warnings.replace(Examination::Requests, warnings);
 }
 
 /// Describes the load balancer again whenever a check or the certificate survey requests that.
@@ -114,7 +106,7 @@ async fn owned_vips(config: &Config, handler: &AdminHandler) -> Vec<IpAddr> {
 }
 
 /// Describes the load balancer to the health checks, and returns the gaps. If it is not running, the last description stays.
-async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> Vec<String> {
+async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> Vec<Warning> {
     let has_bridge = config.groups.iter().any(|it| it.seamless.is_some());
     let has_checks = config.checks_of(me).next().is_some() || lacks_checks(config, me);
     if config.consistency.files.is_empty() && !has_bridge && !has_checks {
@@ -135,9 +127,10 @@ async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> V
             checks.set_balancer(balancer.clone(), Load::latest(balancer.pid));
         }
 
-        let gaps = site::gaps(&config, me, balancer).into_iter();
-        let warnings = gaps.filter(|it| it.kind != GapKind::Accepted).map(|it| it.message);
-        let unresolved = balancer.has_unresolved_address.then(|| UNRESOLVED_ADDRESS.to_owned());
+        let warnings = site::gaps(&config, me, balancer).into_iter();
+        let unresolved = balancer
+            .has_unresolved_address
+            .then(|| WarningName::ListenerUnresolved.with(UNRESOLVED_ADDRESS));
         warnings.chain(unresolved).chain(unverified).collect()
     });
     examination.await.unwrap_or_default()

@@ -28,7 +28,7 @@ impl AdminHandler {
 
         // `systemctl reload` returns before the load balancer has reloaded.
         sleep(RELOAD_OVERLAP).await;
-        self.survey.findings(self).await;
+        self.survey.await_current(self).await;
         self.consistency.refresh().await;
 
         let failure = self.failures_of_change().await.into_iter().next();

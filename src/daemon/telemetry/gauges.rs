@@ -64,6 +64,7 @@ impl Gauges {
         if let Ok(Some(status)) = timeout(STATUS_TIMEOUT, handler.status()).await {
             let names = Arc::clone(&handler.names.borrow());
             metrics.observe_status(&status, &names);
+            metrics.observe_warnings(&handler.warnings(&status));
         }
         last.services.observe(handler.lvs.borrow().as_deref(), metrics);
         monitoring::measure(handler.signals.view.borrow().as_deref(), metrics);

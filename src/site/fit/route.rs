@@ -7,7 +7,7 @@ use std::time::Duration;
 use hyper::header::AGE;
 use tokio::time::timeout;
 use vipward_config::{CheckKind, Config};
-use vipward_core::{CheckEffect, NodeId};
+use vipward_core::{CheckEffect, NodeId, Warning, WarningName};
 use vipward_discovery::{Listener, Route};
 use vipward_sys::http::{HttpClient, HttpTarget};
 use vipward_sys::terminal::printable;
@@ -23,7 +23,7 @@ pub(crate) async fn review_checks(
     config: &Config,
     me: NodeId,
     listeners: &[Listener],
-) -> Vec<String> {
+) -> Vec<Warning> {
     let mut warnings = Vec::from_iter(local_page_warning(config, me, listeners));
 
     for check in config.checks_of(me).filter(|check| check.effect == CheckEffect::Comparative) {
@@ -37,7 +37,7 @@ pub(crate) async fn review_checks(
             )));
         }
     }
-    warnings
+    warnings.into_iter().map(|warning| WarningName::BackendUntested.with(warning)).collect()
 }
 
 /// A warning about the comparative checks and probes that a listener with backends answers itself.

@@ -306,9 +306,12 @@ fn wait_names_a_survey_that_takes_minutes_instead_of_awaiting_it() {
 
         let waited = node.run("wait --timeout 0s --json --socket ROOT/socket");
         assert!(!waited.stdout.contains("certificates"), "{}", waited.stdout);
-        node.assert_has(&waited.stderr, &["note: the certificates are not compared until"]);
+        node.assert_has(
+            &waited.stderr,
+            &["warning: certificate-unmonitored: the certificates are not compared until"],
+        );
 
-        // Without `?all=true`, the route reports only on probes and comparative checks.
+        // Without `?all=true`, the route reports only on probes.
         node.shell(
             r#"test "$(curl -sf --unix-socket ROOT/socket http://vipward/v1/local-probes)" = '[]'"#,
         );

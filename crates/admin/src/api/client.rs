@@ -116,7 +116,8 @@ impl Client {
     ///
     /// [`ClientError::Refused`] if the text is not a status document.
     pub fn parse_status(&self, text: &str) -> Result<StatusDocument, ClientError> {
-        serde_json::from_str(text).map_err(|error| self.unexpected(&error))
+        let status = serde_json::from_str(text).map_err(|error| self.unexpected(&error))?;
+        Ok(StatusDocument::with_unnamed_warnings(status))
     }
 
     /// Sends an operator command, waits for it to finish and returns the result message.

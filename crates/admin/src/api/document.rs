@@ -9,12 +9,14 @@ mod lvs;
 mod pending;
 #[cfg(test)]
 pub(super) mod tests;
+mod warning;
 
 pub use bridge::{BridgeDocument, DiversionDocument, DrainingDocument};
 pub use conversion::StatusContext;
 pub use lvs::*;
 pub use pending::PendingDocument;
 use serde::{Deserialize, Serialize};
+pub use warning::{RebootWarningDocument, WarningDocument};
 
 /// The `on_isolation` value with which a master that loses quorum releases its addresses.
 pub(super) const RELEASE: &str = "release";
@@ -45,8 +47,7 @@ pub struct StatusDocument {
     pub digest: String,
     /// The reference configuration. The master sets it, and the other nodes are compared with it.
     pub reference: Option<ReferenceDocument>,
-    /// The load balancers that may become master now, but would be quarantined (excluded from elections) after their
-    /// next reboot.
+    /// The entries of `warnings` that are named `reboot-quarantine` or `settings-unloaded`.
     pub reboot_warnings: Vec<RebootWarningDocument>,
     /// The groups, in configuration order. Groups added by a reload come last.
     pub groups: Vec<GroupDocument>,
@@ -62,13 +63,15 @@ pub struct StatusDocument {
     pub preflight: PreflightDocument,
     /// The active alarms.
     pub alarms: Vec<AlarmDocument>,
+    /// The active warnings: gaps in the protection that change no level and raise no alarm.
+    #[serde(default)]
+    pub warnings: Vec<WarningDocument>,
     /// `simulated` with the simulated cloud provider. In every other case the value is `aws`, even if the cluster does
     /// not run on AWS.
     pub cloud: String,
-    /// Notes about the `[consistency]` settings, such as a pattern that matches no file.
+    /// The messages of the warning `consistency-unmatched`.
     pub remarks: Vec<String>,
-    /// Where `vipward.toml` does not fit this node's load balancer or network, such as a port that is not
-    /// bridged. Also responses and certificates that pass, but suggest a problem.
+    /// The messages of the `warnings` that are in none of `reboot_warnings`, `remarks` and `preflight`.
     pub site_warnings: Vec<String>,
     /// The entries of `site.ignore`: the pools, ports and server names that are excluded from the comparison.
     #[serde(default)]
@@ -164,16 +167,6 @@ pub struct SuccessorDocument {
     /// Why a planned move to the node requires `--force`: a comparative check, a certificate or a link that is worse than the
     /// master's. Prefix the text with the node's name to get a full sentence.
     pub defect: Option<String>,
-}
-
-/// A load balancer that its next reboot would quarantine.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct RebootWarningDocument {
-    /// The node's name.
-    pub node: String,
-    /// Why a reboot would quarantine the node.
-    pub message: String,
 }
 
 /// The reference configuration. The master sets it, and the other nodes are compared with it.
@@ -425,8 +418,7 @@ pub struct PreflightDocument {
     pub problems: Vec<String>,
     /// Cloud write permissions that the preflight could not verify. They do not affect `preflight.ok`.
     pub unproven: Vec<String>,
-    /// Findings that do not make the preflight fail. A warning reports a skipped test, missing IPv6 connectivity, or a
-    /// harmful side effect of moving a VIP to this node.
+    /// The messages of the warnings `cloud-setup` and `vip-routing`. They do not affect `preflight.ok`.
     pub warnings: Vec<String>,
 }
 

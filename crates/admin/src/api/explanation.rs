@@ -1,7 +1,7 @@
 //! The JSON document of `vipward explain --json`. Its keys are a stable interface.
 
 use serde::{Deserialize, Serialize};
-use vipward_core::{Explanation, Priority};
+use vipward_core::{Explanation, Prediction, Priority};
 
 use crate::names::Names;
 
@@ -32,6 +32,9 @@ pub struct FailureCaseDocument {
     pub fails: String,
     /// The failure's effect.
     pub then: String,
+    /// Whether clients are expected to lose the service.
+    #[serde(default)]
+    pub outage: bool,
 }
 
 /// A load balancer of the group, and its eligibility as master.
@@ -53,9 +56,11 @@ impl ExplainDocument {
     #[must_use]
     pub fn new(explanation: &Explanation, names: &Names, interval: Option<String>) -> Self {
         let Explanation { group, sentence, cases, candidates, back } = explanation;
-        let cases = cases
-            .iter()
-            .map(|case| FailureCaseDocument { fails: case.fails.clone(), then: case.then.clone() });
+        let cases = cases.iter().map(|case| FailureCaseDocument {
+            fails: case.fails.clone(),
+            then: case.then.clone(),
+            outage: case.outcome == Prediction::Outage,
+        });
         let candidates = candidates.iter().map(|candidate| CandidateDocument {
             node: names.node(candidate.node).to_owned(),
             priority: candidate.priority.map(Priority::into),

@@ -86,18 +86,19 @@ fn anchor(heading: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use vipward_core::{AlarmName, Level};
+    use vipward_core::{AlarmName, Level, WarningName};
 
     use super::*;
 
     #[test]
-    fn every_alarm_status_and_alert_has_a_section() {
+    fn every_alarm_warning_status_and_alert_has_a_section() {
         let pages = [rendered(), preformatted()];
         let alarms = AlarmName::all().map(|alarm| alarm.as_str().to_owned());
+        let warnings = WarningName::all().map(|warning| warning.as_str().to_owned());
         let levels = Level::ALL.map(|level| format!("status-{}", level.as_str()));
         let rules = include_str!("../../../../config/prometheus/vipward.rules.yml");
         let links = rules.split("/runbook#").skip(1).filter_map(|rest| rest.split('\'').next());
-        for anchor in alarms.chain(levels).chain(links.map(str::to_owned)) {
+        for anchor in alarms.chain(warnings).chain(levels).chain(links.map(str::to_owned)) {
             let id = format!("id=\"{anchor}\"");
             assert!(pages.iter().all(|page| page.contains(&id)), "the runbook has no #{anchor}");
         }

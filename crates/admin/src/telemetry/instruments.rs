@@ -64,6 +64,7 @@ pub(super) struct Gauges {
     pub(super) check_certificate_expiry: Gauge<f64>,
     pub(super) probe_state: Gauge<i64>,
     pub(super) alarms: Gauge<u64>,
+    pub(super) warning: Gauge<u64>,
     pub(super) info: Gauge<u64>,
     pub(super) verdict: GroupGauge<u64>,
     pub(super) standby_able: GroupGauge<u64>,
@@ -171,6 +172,7 @@ impl Gauges {
             ),
             alarm: gauge("vipward_alarm", "1 while the alarm is active."),
             alarms: gauge("vipward_alarms", "Number of active alarms, by severity."),
+            warning: gauge("vipward_warning", "1 while this node reports the warning."),
             info: gauge("vipward_info", "Always 1. The labels give the cluster name, the node name and the vipward version."),
             verdict: per_group(
                 "vipward_verdict",

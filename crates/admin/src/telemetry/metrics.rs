@@ -11,7 +11,7 @@ use prometheus::{Registry, TextEncoder};
 use vipward_core::{
     AlarmName, Cause, CheckState, DrillKind, DrillVerdict, Event, EventKind, Failover, GroupStatus,
     Level, LinkId, NodeId, OwnershipName, PeerStatus, PreventionOutcome, RoleName, Severity,
-    Standing, Status, Timestamp, Verdict,
+    Standing, Status, Timestamp, Verdict, Warning, WarningName,
 };
 
 use super::instruments::{Instruments, lvs_server_up, series_limit};
@@ -212,6 +212,17 @@ impl Metrics {
         if let Some(followed) = status.followed.filter(|it| it.of > 0) {
             let share = f64::from(followed.known) / f64::from(followed.of);
             all.gauges.lvs_synced.record(share.min(1.0), &[]);
+        }
+    }
+
+    /// Sets the gauge of every kind of warning.
+    pub fn observe_warnings(&self, warnings: &[Warning]) {
+        for name in WarningName::all() {
+            let is_active = warnings.iter().any(|warning| warning.name == name);
+            self.instruments
+                .gauges
+                .warning
+                .record(u64::from(is_active), &[label("name", name.as_str())]);
         }
     }
 

@@ -9,7 +9,7 @@ use vipward_core::{
     AddressId, AddressStatus, AlarmName, CallId, Cause, CheckState, Digest, Event, EventKind,
     Failover, Finding, GroupId, GroupStatus, LinkId, LvsSyncProgress, NodeId, OnIsolation,
     OwnershipName, PeerStatus, Reference, ReferenceVersion, RoleName, Standing, Status, Term,
-    Timestamp, Timing, Verdict,
+    Timestamp, Timing, Verdict, WarningName,
 };
 use vipward_test_support::compat_fixtures::{assert_documented_table, read_interface_fixture};
 
@@ -30,7 +30,7 @@ fn settings() -> TelemetrySettings {
 fn status() -> Status {
     Status {
         drift_advice: None,
-        site_warnings: Vec::new(),
+        warnings: Vec::new(),
         has_worse_certificate: false,
         settled_voters: None,
         arbiter_write_budget: None,
@@ -40,7 +40,6 @@ fn status() -> Status {
         timing: Timing::new(Duration::from_millis(100), 3, Duration::from_secs(30), true).unwrap(),
         slowest_standby: None,
         standing_reason: None,
-        reboot_warnings: Vec::new(),
         muted: Duration::ZERO,
         digest: Digest([1; 32]),
         reference: Some(Reference {
@@ -129,6 +128,7 @@ fn observed() -> Metrics {
     let metrics = Metrics::local(&settings()).unwrap();
     let names = names();
     metrics.observe_status(&status(), &names);
+    metrics.observe_warnings(&[]);
 
     let millis = Duration::from_millis;
     let failover = Failover {
@@ -164,6 +164,23 @@ fn observed() -> Metrics {
     metrics.loop_stall(Duration::from_micros(40));
     metrics.credentials_expiry(Duration::from_secs(3600));
     metrics
+}
+
+#[test]
+fn every_warning_has_a_metric_that_is_1_only_while_it_is_active() {
+    let metrics = observed();
+    for active in WarningName::all() {
+        metrics.observe_warnings(&[active.with("a message")]);
+        let text = metrics.render();
+        for name in WarningName::all() {
+            let line = format!(
+                "vipward_warning{{name=\"{}\"}} {}",
+                name.as_str(),
+                u8::from(name == active)
+            );
+            assert!(text.lines().any(|it| it == line), "{line}");
+        }
+    }
 }
 
 #[test]
@@ -235,7 +252,7 @@ fn every_metric_has_exactly_the_documented_name_and_labels() {
     assert!(!text.contains("otel_") && !text.contains("target_info"));
 }
 
-const CONTRACT: [&str; 26] = [
+const CONTRACT: [&str; 27] = [
     "vipward_address_owned",
     "vipward_admin_crowded_total",
     "vipward_alarm",
@@ -262,6 +279,7 @@ const CONTRACT: [&str; 26] = [
     "vipward_standing",
     "vipward_term",
     "vipward_verdict",
+    "vipward_warning",
 ];
 
 /// Renders the text with every metric recorded.

@@ -43,8 +43,7 @@ impl Node {
             changed: shared.changed_side(shared.config.me),
             drift_advice: self.drift_advice(shared.config.me).map(Into::into),
             drift_since: self.drift_since,
-            reboot_warnings: self.reboot_warnings(),
-            site_warnings: self.site_warnings(),
+            warnings: self.warnings(),
             has_worse_certificate: shared
                 .other_balancers()
                 .any(|peer| shared.certificate_worse_on(shared.config.me, peer).is_some()),

@@ -32,3 +32,4 @@ pub(crate) mod types;
 pub(crate) mod verdict;
 pub(crate) mod vitals;
 pub(crate) mod voters;
+pub(crate) mod warning;

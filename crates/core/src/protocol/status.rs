@@ -25,6 +25,7 @@ use crate::protocol::types::{
 };
 use crate::protocol::verdict::Verdict;
 use crate::protocol::voters::Voters;
+use crate::protocol::warning::Warning;
 
 /// A snapshot of a node's state. Lists follow the order of the configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -54,10 +55,8 @@ pub struct Status {
     pub drift_advice: Option<Arc<str>>,
     /// When the node's configuration began to differ from the reference configuration.
     pub drift_since: Option<Timestamp>,
-    /// The load balancers that are eligible now but would be quarantined after a reboot, each with the reason.
-    pub reboot_warnings: Vec<(NodeId, Arc<str>)>,
-    /// What the nodes' responses and certificates suggest about the site. No warning changes a level.
-    pub site_warnings: Vec<Arc<str>>,
+    /// The warnings that follow from the nodes' reports.
+    pub warnings: Vec<Warning>,
     /// Whether a certificate is expired or wrong on this node, but not on a peer.
     pub has_worse_certificate: bool,
     /// The status of each running group.

@@ -168,19 +168,14 @@ fn every_node_warns_if_reboot_would_quarantine_load_balancer() {
     let mut net = Net::settled();
     net.reload(B, OTHER);
     net.run(H * 2);
-    assert_eq!(net.node_status(A).reboot_warnings, []);
+    assert_eq!(net.node_status(A).warnings, []);
 
     net.reload(A, UNLOADED);
     net.run(H * 2);
     for node in [A, B, W] {
-        let warnings = net.node_status(node).reboot_warnings;
-        let messages: Vec<&str> = warnings.iter().map(|(_, message)| &**message).collect();
-        assert_eq!(
-            messages,
-            [
-                "lb-b would be quarantined at its next reboot: its configuration differs from that of lb-a, the master",
-            ]
-        );
+        let message = "lb-b would be quarantined at its next reboot: its configuration differs from that of lb-a, the master";
+        let warning = Warning { node: Some(B), ..WarningName::RebootQuarantine.with(message) };
+        assert_eq!(net.node_status(node).warnings, [warning]);
         let remedy = net.node_status(node).verdict[0].remedy.join("; ");
         assert!(remedy.contains("sudo vipward diff"), "{remedy}");
     }

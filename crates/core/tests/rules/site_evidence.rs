@@ -24,10 +24,10 @@ fn passed(code: u16) -> Option<ProbeOutcome> {
 
 /// The warnings, which must be the same on every node.
 fn warnings(net: &Net) -> String {
-    let [on_master, on_standby, on_witness] =
-        [A, B, W].map(|node| net.node_status(node).site_warnings);
+    let [on_master, on_standby, on_witness] = [A, B, W].map(|node| net.node_status(node).warnings);
     assert_eq!((&on_master, &on_standby), (&on_witness, &on_witness));
-    on_master.join("\n")
+    let lines = on_master.iter().map(|it| format!("{}: {}", it.name.as_str(), it.message));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn serving_site(change: fn(&mut Config)) -> Site {
@@ -132,7 +132,7 @@ fn a_request_that_every_node_is_denied_gets_one_warning_until_its_status_is_list
 
     let warning = warnings(&site.net);
     assert!(
-        warning.starts_with("check site and the probe of web may not reach")
+        warning.starts_with("backend-untested: check site and the probe of web may not reach")
             && !warning.contains('\n'),
         "{warning}"
     );
@@ -276,7 +276,7 @@ fn nodes_that_each_lack_a_name_of_the_other_get_only_a_warning_unless_one_has_ex
 
     assert_eq!(verdict(&net, W).finding.level(), Level::Ok);
     assert!(warnings(&net).starts_with(
-        "only lb-a has a certificate for edge1, and only lb-b has a certificate for edge2"
+        "certificates-differ: only lb-a has a certificate for edge1, and only lb-b has a certificate for edge2"
     ));
 
     set_names(&mut net, B, names([Wrong, Valid, Expired]));
@@ -316,10 +316,15 @@ fn a_certificate_file_that_the_standby_lacks_is_a_defect() {
 
         net.input(B, files(count));
         net.run(H * 3);
-        let named =
-            format!("lb-a has /certs/{count}.pem, which a different load balancer lacks; clients");
+        let verdict = verdict(&net, W);
+        assert_eq!(verdict.finding.level(), Level::AtRisk);
+        assert!(verdict.why.concat().contains(&format!("/certs/{count}.pem")), "{verdict:?}");
+        assert_eq!(warnings(&net), "", "the health status names the file");
+
+        net.input(B, files(count + 2));
+        net.run(H * 3);
+        let named = format!("certificates-differ: lb-b has /certs/{}.pem, which a", count + 1);
         assert!(warnings(&net).starts_with(&named), "{}", warnings(&net));
-        assert_eq!(verdict(&net, W).finding.level(), Level::AtRisk);
 
         net.input(B, files(count + 1));
         net.run(H * 3);

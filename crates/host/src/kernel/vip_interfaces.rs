@@ -20,8 +20,6 @@ pub struct VipInterface {
     pub is_ec2_route: bool,
     /// The heartbeat links on the VIP's interface. Empty if that is unknown, or if the node has only one link.
     pub links: Vec<LinkId>,
-    /// Whether the interface has the VIP's address now.
-    pub has_address: bool,
     /// Present if the cloud would drop the replies, because they would leave through a different interface.
     pub mismatch: Option<EgressMismatch>,
 }
@@ -54,13 +52,7 @@ pub async fn vip_interfaces(
     for (id, vip) in vips {
         let local = local.iter().find(|address| address.id == id);
         let is_ec2_route = matches!(vip, Address::Route { .. });
-        let mut examined = VipInterface {
-            id,
-            is_ec2_route,
-            links: Vec::new(),
-            has_address: false,
-            mismatch: None,
-        };
+        let mut examined = VipInterface { id, is_ec2_route, links: Vec::new(), mismatch: None };
 
         if let Some(interface) = arrival_interface(vip, local, &view, mac) {
             examined.links = links_on(interface, node, &view);
@@ -69,7 +61,6 @@ pub async fn vip_interfaces(
             if let Some(address) =
                 local.filter(|address| address.policy != AddressPolicy::Announced)
             {
-                examined.has_address = has_address(interface, address.ip, &view);
                 examined.mismatch =
                     mismatch_after_takeover(&netlink, &view, address.ip, interface).await?;
             }

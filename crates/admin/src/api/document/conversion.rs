@@ -6,15 +6,15 @@ use std::time::Duration;
 use vipward_core::{
     AddressStatus, AdvisedCommand, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover,
     GroupStatus, LinkId, NodeId, OnIsolation, PeerStatus, Priority, ProbeOutcome, ProbeReport,
-    StandbyReadiness, Standing, Status, Timestamp, Verdict,
+    StandbyReadiness, Standing, Status, Timestamp, Verdict, Warning,
 };
 
 use super::{
     ActiveDrillDocument, AddressDocument, AlarmDocument, ArbiterDocument, BridgeDocument,
     CheckDocument, CommandDocument, DrainingDocument, FailoverDocument, GroupDocument,
     LinkDocument, LvsDocument, PeerAlarmDocument, PeerDocument, PendingDocument, PreflightDocument,
-    RELEASE, RebootWarningDocument, ReferenceDocument, ReservationDocument, StatusDocument,
-    SuccessorDocument, TestedDocument, VerdictDocument,
+    RELEASE, ReferenceDocument, ReservationDocument, StatusDocument, SuccessorDocument,
+    TestedDocument, VerdictDocument,
 };
 use crate::names::Names;
 
@@ -32,14 +32,10 @@ pub struct StatusContext<'a> {
     pub check_runs: &'a dyn Fn(CheckId) -> bool,
     /// The time since the last preflight; `None` before the first.
     pub preflight_checked_ago: Option<Duration>,
-    /// The write permissions that the last preflight could not prove.
-    pub preflight_unproven: &'a [String],
-    /// The warnings of the last preflight.
-    pub preflight_warnings: &'a [String],
+    /// All warnings, including those of the core.
+    pub warnings: &'a [Warning],
     /// Whether the cloud is simulated.
     pub is_simulated: bool,
-    /// Notes from the last configuration scan that are not problems.
-    pub remarks: &'a [String],
     /// The state of LVS, if vipward monitors it on this node.
     pub lvs: Option<LvsDocument>,
     /// The bridge of each `seamless` group.
@@ -58,7 +54,7 @@ impl StatusDocument {
         let mut alarms: Vec<_> = status.alarms.iter().collect();
         alarms.sort_by_key(|(name, since, _)| (name.severity(), *since));
 
-        Self {
+        let mut document = Self {
             cluster: names.cluster.clone(),
             node: names.my_name().to_owned(),
             links: names.nodes.get(names.me.index()).map(|it| it.links.clone()).unwrap_or_default(),
@@ -76,12 +72,7 @@ impl StatusDocument {
                 changed: status.changed.map(|side| side.as_str().to_owned()),
                 advice: status.drift_advice.as_deref().map(str::to_owned),
             }),
-            reboot_warnings: (status.reboot_warnings.iter())
-                .map(|(node, message)| RebootWarningDocument {
-                    node: names.node(*node).to_owned(),
-                    message: message.to_string(),
-                })
-                .collect(),
+            reboot_warnings: Vec::new(),
             groups: status
                 .groups
                 .iter()
@@ -112,8 +103,8 @@ impl StatusDocument {
                 ok: status.preflight_problems.is_empty(),
                 checked_ms_ago: around.preflight_checked_ago.map(millis),
                 problems: status.preflight_problems.iter().map(ToString::to_string).collect(),
-                unproven: around.preflight_unproven.to_vec(),
-                warnings: around.preflight_warnings.to_vec(),
+                unproven: Vec::new(),
+                warnings: Vec::new(),
             },
             alarms: alarms
                 .into_iter()
@@ -127,9 +118,10 @@ impl StatusDocument {
                 })
                 .collect(),
             cloud: if around.is_simulated { "simulated" } else { "aws" }.to_owned(),
-            remarks: around.remarks.to_vec(),
+            warnings: Vec::new(),
+            remarks: Vec::new(),
             ignored_facts: Vec::new(),
-            site_warnings: status.site_warnings.iter().map(ToString::to_string).collect(),
+            site_warnings: Vec::new(),
             lvs: around.lvs.clone().map(|lvs| lvs.with_progress(status, |node| around.name(node))),
             drill: status.drill.map(|drill| ActiveDrillDocument {
                 id: vipward_config::drill_id(drill.asked_at, drill.kind),
@@ -143,7 +135,12 @@ impl StatusDocument {
                 .last_failover
                 .as_ref()
                 .map(|last| around.failover(last, status.at)),
+        };
+
+        for warning in around.warnings {
+            document.add_warning(warning.clone(), names);
         }
+        document
     }
 
     /// Looks up a group by name.

@@ -7,6 +7,7 @@ use vipward_core::{
     Digest, Failover, Finding, GroupId, GroupStatus, Holder, LinkId, LvsSyncProgress, NodeId,
     Obstacle, OnIsolation, OwnershipName, PeerStatus, Priority, Reference, ReferenceVersion, Risk,
     RoleName, ServiceHealth, StandbyReadiness, Standing, Status, Term, Timestamp, Timing, Verdict,
+    Warning, WarningName,
 };
 use vipward_test_support::compat_fixtures::{
     assert_documented_table, first_incompatibility, json_key_table, read_interface_fixture,
@@ -23,7 +24,7 @@ pub(in crate::api) fn status() -> Status {
     let ago = |ms| at - Duration::from_millis(ms);
     Status {
         drift_advice: None,
-        site_warnings: Vec::new(),
+        warnings: Vec::new(),
         has_worse_certificate: false,
         settled_voters: None,
         arbiter_write_budget: None,
@@ -32,7 +33,6 @@ pub(in crate::api) fn status() -> Status {
         timing: Timing::new(Duration::from_millis(100), 3, Duration::from_secs(30), true).unwrap(),
         slowest_standby: None,
         standing_reason: None,
-        reboot_warnings: vec![(NodeId(1), "lb-b would be quarantined".into())],
         muted: Duration::ZERO,
         digest: Digest([0xab; 32]),
         reference: Some(Reference {
@@ -198,10 +198,14 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
         check_reason: &check_reason,
         check_runs: &|_| true,
         preflight_checked_ago,
-        preflight_unproven: &[],
-        preflight_warnings: &[],
+        warnings: &[
+            Warning {
+                node: Some(NodeId(1)),
+                ..WarningName::RebootQuarantine.with("lb-b would be quarantined")
+            },
+            WarningName::ConsistencyUnmatched.with("no file matches `/etc/ngnix/*`"),
+        ],
         is_simulated: false,
-        remarks: &["no file matches `/etc/ngnix/*`".to_owned()],
         bridges: Vec::new(),
         drains: Vec::new(),
         lvs: Some(LvsDocument {
@@ -252,6 +256,9 @@ fn the_status_document_has_the_documented_format() {
             "servers":[{"address":"10.0.1.11:80","weight":1,"active":180,"inactive":3,
                 "state":"up","drained":false,"checked":true,"reason":"status 503"}]}]});
 
+    let warnings = serde_json::json!([
+        {"name":"reboot-quarantine","node":"lb-b","message":"lb-b would be quarantined","minor":false},
+        {"name":"consistency-unmatched","node":"lb-a","message":"no file matches `/etc/ngnix/*`","minor":true}]);
     let expected = json!({
         "cluster":"web-prod","node":"lb-a","links":["10.0.1.10:7400","10.0.9.10:7400"],"version":"0.1.0","verdict":verdict,
         "boot":"00000000000000000000000000000007","standing":"ready",
@@ -264,6 +271,7 @@ fn the_status_document_has_the_documented_format() {
             "verdict":verdict,"probe":null,"tested":null,
             "addresses":[{"kind":"elastic-ip","id":"eipalloc-0abc","address":"198.51.100.10",
                 "ownership":"owned","holder":"lb-a","verified_ms_ago":812,"kernel":null}]}],
+        "warnings":warnings,
         "reboot_warnings":[{"node":"lb-b","message":"lb-b would be quarantined"}],
         "pending":[{"group":"web","address":"eipalloc-0abc","waits_for":["lb-b"]}],
         "peers":[
@@ -292,6 +300,24 @@ fn the_status_document_has_the_documented_format() {
     let document = document(&status());
     assert_eq!(serde_json::to_value(&document).unwrap(), expected);
     assert_eq!(serde_json::from_value::<StatusDocument>(expected).unwrap(), document);
+}
+
+#[test]
+fn every_warning_is_shown_even_if_the_daemon_sends_only_the_older_keys() {
+    let mut document = document(&status());
+    for name in WarningName::all() {
+        document.add_warning(name.with(name.as_str()), &names());
+    }
+    let shown = |document: &StatusDocument| {
+        let mut shown: Vec<_> =
+            document.warnings.iter().map(|it| (it.message.clone(), it.minor)).collect();
+        shown.sort();
+        shown
+    };
+
+    let older = StatusDocument { warnings: Vec::new(), ..document.clone() };
+    assert_eq!(shown(&older.with_unnamed_warnings()), shown(&document));
+    assert_eq!(document.clone().with_unnamed_warnings(), document);
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Messages that explain why a node is not eligible to become master, and what would change that.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::entries;
@@ -12,6 +11,7 @@ use crate::node::standing::{ComparisonResult, MissingInput};
 use crate::protocol::input::Mismatch;
 use crate::protocol::remedy::Action;
 use crate::protocol::types::{Holder, NodeId, Standing, Timestamp};
+use crate::protocol::warning::{Warning, WarningName};
 
 /// What a node is waiting for before it can join the cluster, and the remedy if an operator can help.
 pub(super) struct PendingCondition {
@@ -342,13 +342,14 @@ impl Node {
     }
 
     /// A warning for each load balancer in service that its next reboot would quarantine.
-    pub(crate) fn reboot_warnings(&self) -> Vec<(NodeId, Arc<str>)> {
+    pub(super) fn reboot_warnings(&self) -> Vec<Warning> {
         let shared = &self.shared;
         let in_service = shared.config.members().filter(|node| {
             shared.config.is_balancer(*node)
                 && shared.standing_of(*node).is_some_and(Standing::is_eligible)
         });
-        let warning = |node| Some((node, self.reboot_warning(node)?.into()));
+        let warning =
+            |node| Some(WarningName::RebootQuarantine.about(node, self.reboot_warning(node)?));
         in_service.filter_map(warning).collect()
     }
 

@@ -16,9 +16,9 @@ mod obstacles;
 mod one_way;
 pub(super) mod reload;
 mod remedy;
-mod site_warnings;
 mod summary;
 mod verdict;
+mod warnings;
 
 use crate::node::Node;
 use crate::protocol::input::Differences;

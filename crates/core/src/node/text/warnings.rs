@@ -1,4 +1,4 @@
-//! Warns about responses and certificates that pass, but suggest a problem. No warning changes a level.
+//! The warnings that follow from the nodes' reports, such as responses and certificates that pass, but suggest a problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use crate::node::Node;
 use crate::protocol::response::AcceptedStatus;
 use crate::protocol::supply::SUPPLIED_PREFIX;
 use crate::protocol::types::NodeId;
+use crate::protocol::warning::{Warning, WarningName};
 
 const MAX_NAMED_CERTIFICATES: usize = 3;
 
@@ -16,28 +17,29 @@ const MAX_NAMED_CERTIFICATES: usize = 3;
 type Responses = Vec<(NodeId, AcceptedStatus)>;
 
 impl Node {
-    pub(crate) fn site_warnings(&self) -> Vec<Arc<str>> {
-        let mut warnings = self.response_warnings();
-        warnings.extend(self.certificate_name_warnings());
-        warnings.extend(self.certificate_file_warnings());
+    pub(crate) fn warnings(&self) -> Vec<Warning> {
+        let mut warnings = self.reboot_warnings();
         warnings.extend(self.unreadable_input_warnings());
-        warnings.into_iter().map(Arc::from).collect()
+        warnings.extend(self.response_warnings());
+        warnings.extend(self.certificate_name_warnings());
+        warnings.extend(self.certificate_file_warning());
+        warnings
     }
 
     /// Explains why the status of a node with readable `consistency.files` is unknown.
-    fn unreadable_input_warnings(&self) -> impl Iterator<Item = String> {
+    fn unreadable_input_warnings(&self) -> impl Iterator<Item = Warning> {
         self.shared.config.members().filter_map(|node| {
             let unreadable = self.shared.inputs_of(node)?.hashes.iter().filter(|(_, hash)| hash.is_none());
             let inputs = input_list(&unreadable.map(|(name, _)| Arc::clone(name)).collect::<Vec<_>>())?;
-            Some(format!(
+            Some(WarningName::FilesUnreadable.about(node, format!(
                 "the daemon on {} cannot read {inputs}, so it is unknown whether the nodes are in sync; grant access, or \
                  add an exclusion (docs/consistency.md, Unreadable files)",
                 self.shared.config.name(node)
-            ))
+            )))
         })
     }
 
-    fn response_warnings(&self) -> Vec<String> {
+    fn response_warnings(&self) -> Vec<Warning> {
         let requests: BTreeMap<String, Responses> =
             self.groups.iter().flat_map(|group| self.responses(group)).collect();
         let mut intercepted = BTreeMap::<u16, Vec<&str>>::new();
@@ -51,11 +53,11 @@ impl Node {
         }
 
         let warnings = intercepted.into_iter().map(|(code, requests)| {
-            format!(
+            WarningName::BackendUntested.with(format!(
                 "{} may not reach the site, because the response is {code}; allow the request or change its URL, or else \
                  add {code} to its `status` as a single code",
                 requests.join(" and ")
-            )
+            ))
         });
         warnings.collect()
     }
@@ -82,7 +84,7 @@ impl Node {
     }
 
     /// A warning for each pair of load balancers that both lack a name of the other.
-    fn certificate_name_warnings(&self) -> Vec<String> {
+    fn certificate_name_warnings(&self) -> Vec<Warning> {
         let shared = &self.shared;
         let balancers = || shared.config.members().filter(|node| shared.config.is_balancer(*node));
         let pairs = balancers().flat_map(|first| balancers().map(move |second| (first, second)));
@@ -96,16 +98,17 @@ impl Node {
         };
         let warnings =
             pairs.filter(|(first, second)| first < second).filter_map(|(first, second)| {
-                Some(format!(
+                Some(WarningName::CertificatesDiffer.with(format!(
                     "{}, and {}; that is harmless only if no client uses these names for a VIP",
                     only_on(first, second)?,
                     only_on(second, first)?
-                ))
+                )))
             });
         warnings.collect()
     }
 
-    fn certificate_file_warnings(&self) -> Vec<String> {
+    /// A file that a standby lacks needs no warning, because the health status names it.
+    fn certificate_file_warning(&self) -> Option<Warning> {
         let shared = &self.shared;
         let lists: Vec<_> = shared
             .config
@@ -113,7 +116,15 @@ impl Node {
             .filter_map(|node| Some((node, shared.certificate_files_of(node)?)))
             .collect();
         if lists.iter().map(|(_, files)| &files.sums).collect::<BTreeSet<_>>().len() < 2 {
-            return Vec::new();
+            return None;
+        }
+        let has_defect = |group: &Group| {
+            let Some(master) = group.current_master(shared, shared.now) else { return false };
+            let mut standbys = group.standbys(shared, Some(master)).into_iter();
+            standbys.any(|standby| shared.certificate_file_missing_on(standby, master).is_some())
+        };
+        if self.groups.iter().any(has_defect) {
+            return None;
         }
 
         let named =
@@ -132,6 +143,6 @@ impl Node {
         }
 
         let advice = "clients may get a wrong certificate after a move, so copy the missing files, and reload HAProxy";
-        vec![format!("{}; {advice}", problems.join("; "))]
+        Some(WarningName::CertificatesDiffer.with(format!("{}; {advice}", problems.join("; "))))
     }
 }
