@@ -177,7 +177,8 @@ async fn reached(
     since: Timestamp,
 ) -> anyhow::Result<(Timestamp, Value)> {
     loop {
-        // The reason lists the differences only after the comparison has finished.
+        // The reason lists the differences only after the comparison has finished. The demo prints that sentence, and no
+        // other key of the status shows when it is complete.
         let compared = |status: &Value| {
             status["standing_reason"].as_str().is_some_and(|reason| reason.contains("1 entry"))
         };

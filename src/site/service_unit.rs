@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rustix::io::Errno;
 use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use vipward_discovery::is_private;
-use vipward_host::consistency::{Settings, unreadable_files};
+use vipward_host::consistency::{Settings, UnreadableFile, unreadable_files};
 use vipward_manifest::pull::SANDBOXED;
 use vipward_manifest::{Locator, Manifest, Patterns, exclusion};
 use vipward_sys::accounts::Accounts;
@@ -107,11 +106,11 @@ impl ServiceUnit {
         examples.into_iter().filter_map(warning).collect()
     }
 
-    /// The compared files that the service cannot read, each with a message. Requires root.
+    /// The compared files that the service cannot read. Requires root.
     pub(crate) fn unreadable_files(
         &self,
         settings: &Settings,
-    ) -> Result<Vec<(PathBuf, String)>, String> {
+    ) -> Result<Vec<UnreadableFile>, String> {
         Ok(unreadable_files(&self.scan(settings)?))
     }
 
@@ -215,17 +214,13 @@ pub(crate) fn is_closed_mount(settings: &Settings, path: &Path) -> bool {
         && is_private(path)
 }
 
-/// Whether a scan's `message` reports a lack of permission, and not a limit that access would not lift.
-pub(crate) fn is_denied(message: &str) -> bool {
-    message.ends_with(&std::io::Error::from(Errno::ACCESS).to_string())
-}
-
-/// How to resolve the scan's problems, each of which has a path and a message.
-pub(crate) fn unreadable_advice(problems: &[(PathBuf, String)]) -> String {
-    let patterns: Vec<_> = problems.iter().map(|(path, _)| toml_string(&exclusion(path))).collect();
+/// How to resolve the scan's problems.
+pub(crate) fn unreadable_advice(problems: &[UnreadableFile]) -> String {
+    let patterns: Vec<_> =
+        problems.iter().map(|file| toml_string(&exclusion(&file.path))).collect();
     let advice = format!("add {} to `consistency.files` on every node", patterns.join(", "));
 
-    match problems.iter().any(|(_, message)| is_denied(message)) {
+    match problems.iter().any(|file| file.is_denied) {
         true => format!(
             "{advice}, correct the permissions, or let the service read all files: `{}`",
             read_access_command()

@@ -332,6 +332,7 @@ mod tests {
             digest_only: false,
             unapplied: false,
             problem: None,
+            is_denied: false,
             metadata: None,
         }
     }

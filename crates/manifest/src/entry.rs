@@ -63,6 +63,9 @@ pub struct Entry {
     /// The error, in one sentence, if the entry could not be read. Such an entry differs from every other node's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// Whether the `problem` is a lack of permission, and not a limit that access would not lift. Not transmitted.
+    #[serde(skip)]
+    pub is_denied: bool,
     /// For a file with a `problem`, the hash of its type, size, mode, owner, group and link target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Hash>,

@@ -144,7 +144,8 @@ impl Scanner {
                 let path = self.settings.applied.as_ref().map_or(Path::new(""), Locator::path);
                 let name = EntryName::File(path.display().to_string());
                 let why = format!("it is not known when the balancer loaded its files: {why}");
-                entries.push((name.clone(), Entry::problem(&self.settings.node, &name, why)));
+                let entry = Entry::problem(&self.settings.node, &name, why);
+                entries.push((name, Entry { is_denied: is_denied(path), ..entry }));
                 None
             }
         };
@@ -228,7 +229,7 @@ impl Scanner {
                 (Resolved::Problem(why), _) => {
                     let entry = self.problem(&found.path, why.clone(), &accounts);
                     // A directory's metadata must not stand for files that a bound has left out.
-                    Entry { metadata: entry.metadata.filter(|_| is_denied(&found.path)), ..entry }
+                    Entry { metadata: entry.metadata.filter(|_| entry.is_denied), ..entry }
                 }
                 (Resolved::Other(kind, meta), _) => {
                     let facts = facts(Hash::of_parts([kind.as_bytes()]), meta, &found, &accounts);
@@ -357,7 +358,8 @@ impl Scanner {
 
     fn problem(&self, path: &str, why: String, accounts: &Accounts) -> Entry {
         let entry = Entry::problem(&self.settings.node, &EntryName::File(path.to_owned()), why);
-        Entry { metadata: metadata_hash(Path::new(path), accounts), ..entry }
+        let path = Path::new(path);
+        Entry { metadata: metadata_hash(path, accounts), is_denied: is_denied(path), ..entry }
     }
 
     /// Reads the files that may have changed. The results are keyed by their index in `found`.
@@ -456,7 +458,7 @@ fn has_acl(path: &str) -> bool {
     rustix::fs::getxattr_query(path, "system.posix_acl_access").is_ok()
 }
 
-fn is_denied(path: &str) -> bool {
+fn is_denied(path: &Path) -> bool {
     accessat(CWD, path, Access::READ_OK, AtFlags::EACCESS) == Err(Errno::ACCESS)
 }
 
@@ -485,6 +487,7 @@ impl Entry {
             digest_only: false,
             unapplied: false,
             problem: None,
+            is_denied: false,
             metadata: None,
         }
     }

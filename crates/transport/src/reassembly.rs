@@ -148,6 +148,7 @@ mod tests {
             digest_only: false,
             unapplied: false,
             problem: None,
+            is_denied: false,
             metadata: None,
         };
         (EntryName::File(name.into()), entry)

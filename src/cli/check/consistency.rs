@@ -4,14 +4,13 @@ use std::path::Path;
 
 use vipward_core::WarningName;
 use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings, scan_once};
-use vipward_manifest::EntryName;
 use vipward_sys::accounts::Accounts;
 
 use super::super::print::err;
 use super::Findings;
 use crate::daemon::NodeIdentity;
 use crate::site::service_unit::{
-    SERVICE_USER, ServiceUnit, is_denied, needs_access, read_access_command, unreadable_advice,
+    SERVICE_USER, ServiceUnit, needs_access, read_access_command, unreadable_advice,
 };
 
 /// The file with which the systemd unit starts the daemon.
@@ -38,20 +37,19 @@ pub(super) async fn check(identified: &NodeIdentity, path: &Path, findings: &mut
     let unit = is_service.then(ServiceUnit::read);
     let user = rustix::process::geteuid();
 
-    let mut problems = scan.problems;
+    let (mut unreadable, mut failures) = (scan.unreadable, scan.failures);
     match &unit {
         Some(unit) if user.is_root() => match unit.unreadable_files(&settings) {
             Ok(files) => {
-                let name = |path: &Path| EntryName::File(path.display().to_string());
-                problems.retain(|(known, _)| files.iter().all(|(path, _)| name(path) != *known));
-                problems.extend(files.into_iter().map(|(path, message)| (name(&path), message)));
+                unreadable.retain(|known| files.iter().all(|file| file.path != known.path));
+                unreadable.extend(files);
             }
             Err(why) => err(format_args!("warning: consistency: {why}")),
         },
         Some(unit)
             if unit.reads_all_files() || accounts.uid(unit.user()) != Some(user.as_raw()) =>
         {
-            for (_, message) in problems.drain(..) {
+            for message in unreadable.drain(..).map(|file| file.message).chain(failures.drain(..)) {
                 err(format_args!(
                     "warning: consistency: {message}; the service has different access, so run this command as root"
                 ));
@@ -60,26 +58,17 @@ pub(super) async fn check(identified: &NodeIdentity, path: &Path, findings: &mut
         Some(_) | None => {}
     }
 
-    for (name, message) in problems {
-        let advice = match &name {
-            EntryName::File(path)
-                if is_denied(&message) && needs_access(&settings, Path::new(path)) =>
-            {
-                format!("; let the service read it: `{}`", read_access_command())
-            }
-            EntryName::File(path)
-                if identified.config.consistency.pid_file() != Some(Path::new(path)) =>
-            {
-                format!("; {}", unreadable_advice(&[(path.into(), message.clone())]))
-            }
-            EntryName::File(_)
-            | EntryName::Shared
-            | EntryName::Command(_)
-            | EntryName::Package(_)
-            | EntryName::Unmounted(_) => String::new(),
+    for file in &unreadable {
+        let advice = if file.is_denied && needs_access(&settings, &file.path) {
+            format!("; let the service read it: `{}`", read_access_command())
+        } else if identified.config.consistency.pid_file() == Some(&file.path) {
+            String::new()
+        } else {
+            format!("; {}", unreadable_advice(std::slice::from_ref(file)))
         };
-        findings.problem(&format!("consistency: {message}{advice}"));
+        findings.problem(&format!("consistency: {}{advice}", file.message));
     }
+    failures.iter().for_each(|failure| findings.problem(&format!("consistency: {failure}")));
 
     if settings.pulls {
         check_repair(&settings, unit.as_ref(), findings);

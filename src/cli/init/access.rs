@@ -6,7 +6,7 @@ use vipward_core::NodeId;
 use vipward_host::consistency::Settings;
 
 use super::pull_drop_in;
-use crate::site::service_unit::{ReadAccess, ServiceUnit, is_denied, needs_access};
+use crate::site::service_unit::{ReadAccess, ServiceUnit, needs_access};
 
 /// The access for the token of a new cluster. `None` also if it cannot be tested, which `init` reports separately.
 pub(super) fn for_new_cluster(config: &Config, me: NodeId) -> Option<ReadAccess> {
@@ -34,10 +34,7 @@ pub(super) fn to_grant(
     }
 
     let unreadable = unit.unreadable_files(&settings)?;
-    match unreadable
-        .iter()
-        .all(|(path, message)| is_denied(message) && needs_access(&settings, path))
-    {
+    match unreadable.iter().all(|file| file.is_denied && needs_access(&settings, &file.path)) {
         true => unit.narrowest_access(&settings),
         false => Ok(ReadAccess::NONE),
     }

@@ -1,18 +1,14 @@
 //! Compares a configuration with this node's load balancer and LAN, before the configuration is installed.
 
-use std::path::PathBuf;
-
 use vipward_discovery::{Balancer, Discovery};
-use vipward_host::consistency::{Settings, unreadable_files};
+use vipward_host::consistency::{Settings, UnreadableFile, unreadable_files};
 use vipward_manifest::Manifest;
 
 use super::files::NewFile;
 use super::{Failure, pull_drop_in};
 use crate::cli::block_on;
 use crate::daemon::NodeIdentity;
-use crate::site::service_unit::{
-    ReadAccess, ServiceUnit, is_denied, needs_access, unreadable_advice,
-};
+use crate::site::service_unit::{ReadAccess, ServiceUnit, needs_access, unreadable_advice};
 use crate::site::{self, fit};
 
 const ORDERING_PATH: &str = "/etc/systemd/system/vipward.service.d/load-balancer.conf";
@@ -73,16 +69,16 @@ fn stopping_unit(balancer: &Balancer) -> Option<String> {
 fn unreadable_private_files(
     settings: &Settings,
     manifest: &Manifest,
-) -> Result<Vec<(PathBuf, String)>, Failure> {
+) -> Result<Vec<UnreadableFile>, Failure> {
     let (private, mut others): (Vec<_>, Vec<_>) = unreadable_files(manifest)
         .into_iter()
-        .partition(|(path, message)| is_denied(message) && needs_access(settings, path));
+        .partition(|file| file.is_denied && needs_access(settings, &file.path));
     if others.is_empty() {
         return Ok(private);
     }
 
     others.truncate(MAX_NAMED_FILES);
-    let messages: Vec<&str> = others.iter().map(|(_, message)| message.as_str()).collect();
+    let messages: Vec<&str> = others.iter().map(|file| file.message.as_str()).collect();
     Err(Failure::Failed(format!(
         "{}\nnothing was written, because the service could not compare these files; {}; \
          then repeat this command",

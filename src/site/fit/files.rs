@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use vipward_config::Config;
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, is_private};
-use vipward_host::consistency::{Settings, unreadable_files};
+use vipward_host::consistency::{Settings, UnreadableFile, unreadable_files};
 use vipward_manifest::{Locator, Manifest, Patterns, Recommendation, exclusion, literal_pattern};
 use vipward_sys::file::read_regular;
 use vipward_sys::quoting::toml_string;
@@ -16,7 +16,7 @@ use super::Subject;
 use super::node_lines::NodeLines;
 use super::node_variables::NodeWords;
 use crate::site::service_unit::{
-    ReadAccess, ServiceUnit, is_closed_mount, is_denied, needs_access, read_access_command,
+    ReadAccess, ServiceUnit, is_closed_mount, needs_access, read_access_command,
     unlisted_certificates_warning,
 };
 use crate::site::text::MAX_NAMED_FILES;
@@ -119,21 +119,22 @@ impl Subject<'_> {
         };
         let (used, others): (Vec<_>, Vec<_>) = unreadable_files(&manifest)
             .into_iter()
-            .partition(|(path, _)| is_used(path) || is_closed_mount(&settings, path));
+            .partition(|file| is_used(&file.path) || is_closed_mount(&settings, &file.path));
 
         let (used, beyond_limits): (Vec<_>, Vec<_>) =
-            used.into_iter().partition(|(_, message)| is_denied(message));
-        for (path, message) in beyond_limits.iter().take(MAX_NAMED_FILES) {
+            used.into_iter().partition(|file| file.is_denied);
+        for UnreadableFile { path, message, .. } in beyond_limits.iter().take(MAX_NAMED_FILES) {
             self.warn(&format!("{message}; the service raises config-unreadable until you correct that, or add {} to `consistency.files`", toml_string(&exclusion(path))));
         }
 
         if known.is_none() {
             let below = |path: &Path| if path.is_dir() { "/**" } else { "" };
-            let private = used.iter().filter(|(path, _)| !needs_access(&settings, path));
-            files.digest_only.extend(private.map(|(path, _)| literal_pattern(path) + below(path)));
+            let private =
+                used.iter().map(|file| &file.path).filter(|path| !needs_access(&settings, path));
+            files.digest_only.extend(private.map(|path| literal_pattern(path) + below(path)));
         }
 
-        for (path, message) in
+        for UnreadableFile { path, message, .. } in
             others.iter().take(MAX_PATTERNS.saturating_sub(settings.wanted.files.len()))
         {
             self.warn(&format!("{message}; it is excluded from `consistency.files`, so differences in it are not detected"));
@@ -212,15 +213,15 @@ fn node_specific_lines(
 }
 
 /// How to let the service read the `unreadable` configuration files, if there are any.
-pub(crate) fn access_warning(unreadable: &[(PathBuf, String)]) -> Option<String> {
-    let ((first, _), rest) = unreadable.split_first()?;
+pub(crate) fn access_warning(unreadable: &[UnreadableFile]) -> Option<String> {
+    let (first, rest) = unreadable.split_first()?;
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
 
     Some(format!(
         "the service cannot read {}{more}, and raises config-unreadable until it can. Of the files in `digest_only`, only \
          a hash is transmitted. To grant access without changing any permissions, run this on each load balancer: `{} && sudo \
          systemctl try-restart vipward`",
-        printable(&first.to_string_lossy()),
+        printable(&first.path.to_string_lossy()),
         read_access_command()
     ))
 }

@@ -9,7 +9,7 @@ use vipward_host::consistency::{Settings, unreadable_files};
 use vipward_manifest::{EntryName, Manifest};
 use vipward_sys::accounts::Accounts;
 
-use super::{DROP_IN_DIRECTORY, ServiceUnit, is_denied};
+use super::{DROP_IN_DIRECTORY, ServiceUnit};
 
 const ALL_FILES_DROP_IN: &str = include_str!("../../../config/read-files.conf");
 /// Groups that usually own a socket which controls the machine, so that membership is wider than reading all files.
@@ -136,8 +136,8 @@ impl ServiceUnit {
 }
 
 fn denied_paths(manifest: &Manifest) -> Vec<PathBuf> {
-    let denied = unreadable_files(manifest).into_iter().filter(|(_, message)| is_denied(message));
-    denied.map(|(path, _)| path).collect()
+    let denied = unreadable_files(manifest).into_iter().filter(|file| file.is_denied);
+    denied.map(|file| file.path).collect()
 }
 
 /// The groups that may read `path`, or enter a directory on the way to it, although the other users may not. Blocks.

@@ -32,7 +32,7 @@ pub use command_output::succeed as run_repair_command;
 pub use compare::DiffReader;
 pub use handle::{Handle, spawn};
 pub use repair_access::PULL_DROP_IN_ADVICE;
-pub use scan::{REFRESH_TIMEOUT, ScanSummary, scan_once, unreadable_files};
+pub use scan::{REFRESH_TIMEOUT, ScanSummary, UnreadableFile, scan_once, unreadable_files};
 pub use serve::ContentCache;
 pub use sync::Suspension;
 use tokio::sync::{Mutex, mpsc, watch};

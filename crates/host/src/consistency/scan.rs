@@ -240,10 +240,23 @@ pub struct ScanSummary {
     pub entries: usize,
     /// The files among them.
     pub files: Vec<PathBuf>,
-    /// The entries that could not be read, each with the reason.
-    pub problems: Vec<(EntryName, String)>,
+    /// The files that could not be read.
+    pub unreadable: Vec<UnreadableFile>,
+    /// Why each other entry, such as a command's output, could not be read.
+    pub failures: Vec<String>,
     /// Warnings that are not differences.
     pub remarks: Vec<String>,
+}
+
+/// A file or directory that a scan could not read.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct UnreadableFile {
+    /// Its path.
+    pub path: PathBuf,
+    /// The path and the error, as printable text.
+    pub message: String,
+    /// Whether the cause is a lack of permission.
+    pub is_denied: bool,
 }
 
 /// Scans this node's configuration once, without a daemon.
@@ -258,10 +271,10 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
     let scanned = scan(Some(scanner), outside).await;
     let (scanner, outside, manifest) = scanned.ok_or(ConsistencyError::Interrupted)?;
 
-    let mut failures = command_failures(&outside);
-    let problems = manifest.problems().map(|(name, why)| {
-        (name.clone(), failures.remove(name).unwrap_or_else(|| problem((name, why))))
-    });
+    let mut of_commands = command_failures(&outside);
+    let others = manifest.problems().filter(|(name, _)| name.path().is_none());
+    let failures =
+        others.map(|(name, why)| of_commands.remove(name).unwrap_or_else(|| problem((name, why))));
     let files = manifest.entries.keys().filter_map(|name| match name {
         EntryName::File(path) => Some(path.into()),
         EntryName::Shared
@@ -273,7 +286,8 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
         contents: Digest(manifest.contents_digest().0),
         entries: manifest.entries.len(),
         files: files.collect(),
-        problems: problems.collect(),
+        unreadable: unreadable_files(&manifest),
+        failures: failures.collect(),
         remarks: scanner.remarks().to_vec(),
     })
 }
@@ -290,11 +304,14 @@ impl Settings {
     }
 }
 
-/// The files and directories of `manifest` that could not be read, each with a message.
+/// The files and directories of `manifest` that could not be read.
 #[must_use]
-pub fn unreadable_files(manifest: &Manifest) -> Vec<(PathBuf, String)> {
-    let problems = manifest.problems();
-    problems.filter_map(|(name, why)| Some((name.path()?.into(), problem((name, why))))).collect()
+pub fn unreadable_files(manifest: &Manifest) -> Vec<UnreadableFile> {
+    let files = manifest.entries.iter().filter_map(|(name, entry)| {
+        let message = problem((name, entry.problem.as_deref()?));
+        Some(UnreadableFile { path: name.path()?.into(), message, is_denied: entry.is_denied })
+    });
+    files.collect()
 }
 
 fn problem((name, why): (&EntryName, &str)) -> String {

@@ -38,6 +38,7 @@ fn entry(change: impl FnOnce(&mut Entry)) -> Option<Entry> {
         digest_only: false,
         unapplied: false,
         problem: None,
+        is_denied: false,
         metadata: None,
     };
 

@@ -486,6 +486,7 @@ fn an_unreadable_file_is_never_in_sync_and_is_represented_by_its_metadata() {
     };
     write_secret("alice\n");
     let (master, standby) = (scan_unprivileged(&tree, "lb-a"), scan_unprivileged(&tree, "lb-b"));
+    assert_eq!(master.entries.values().filter(|entry| entry.is_denied).count(), 1);
     assert_ne!(master.digest(), standby.digest());
     assert_eq!(master.contents_digest(), standby.contents_digest());
     let sentence = crate::compare(&master, &standby)[0].sentence("lb-a", "lb-b");

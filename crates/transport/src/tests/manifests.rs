@@ -66,6 +66,7 @@ pub(super) fn entry(digest: u8, size: usize) -> Entry {
         digest_only: false,
         unapplied: false,
         problem: None,
+        is_denied: false,
         metadata: None,
     }
 }

@@ -358,6 +358,7 @@ mod tests {
             digest_only: false,
             unapplied: false,
             problem: None,
+            is_denied: false,
             metadata: None,
         };
         let name = |index| EntryName::File(format!("/etc/nginx/{index:05}"));

@@ -449,8 +449,10 @@ async fn a_scan_without_a_daemon_reports_problems_and_warnings() {
         settings.wanted.applied = Some(vipward_manifest::Locator::PidFile(node.path("no.pid")));
     });
     let settings = Arc::clone(&node.settings.borrow());
-    let ScanSummary { entries, problems, remarks, .. } = scan_once(&settings).await.unwrap();
-    let remarks: Vec<String> = problems.into_iter().map(|(_, why)| why).chain(remarks).collect();
+    let ScanSummary { entries, unreadable, failures, remarks, .. } =
+        scan_once(&settings).await.unwrap();
+    let remarks: Vec<String> =
+        unreadable.into_iter().map(|file| file.message).chain(failures).chain(remarks).collect();
     assert_eq!((entries, remarks.len()), (3, 3), "{remarks:?}");
     for (remark, says) in remarks.iter().zip(["unreadable", &absent, "no.pid"]) {
         assert!(remark.contains(says), "{remark}");
