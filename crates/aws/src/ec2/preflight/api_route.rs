@@ -40,8 +40,8 @@ use crate::ec2::ipv6::Obstacles;
 use crate::ec2::{outcome, route};
 
 /// The remedy for an Elastic IP that is on a node's primary address instead of its `private_ip`.
-const REBIND: &str = "run the script that `vipward check --prerequisites --script` prints, which moves the Elastic IP \
-    and gives this node a public IP of its own";
+const REBIND: &str = "in CloudShell, run the script that `vipward check --prerequisites --script` prints, which moves \
+    the Elastic IP and gives this node a public IP of its own";
 
 /// The result of [`check_interface`].
 #[derive(Debug, Default)]

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use vipward_cloud::PreflightNotes;
 use vipward_core::{
-    AddressId, AddressKind, Association, CallOutcome, GroupId, Holder, Observation,
+    AddressId, AddressKind, Association, AssociationId, CallOutcome, GroupId, Holder, Observation,
 };
 
 pub(super) use self::api_route::displacement;
@@ -200,7 +200,7 @@ async fn find_problems(
     seen.retain(there);
 
     if purpose == Purpose::OneOff {
-        notes.unproven.extend(tried.unassociated(&seen));
+        notes.unproven.extend(tried.untested_disassociation(&seen));
     }
     tried.try_calls(seen, &interface, context).await;
     if let left @ 1.. = context.batches().left() {
@@ -238,6 +238,13 @@ async fn credential_problems(context: &Context) -> Vec<String> {
         ))],
         (Some(_), None) | (None, _) => Vec::new(),
     }
+}
+
+/// The association that the policy is meant to let this node remove. `DisassociateAddress` also needs a permission on the
+/// holder's interface, and the policy covers only those of the nodes.
+fn association_with_node(seen: &Observation) -> Option<&AssociationId> {
+    let association = seen.association.as_ref()?;
+    matches!(association.holder, Holder::Node(_)).then_some(&association.id)
 }
 
 /// The state shared by the checks of one preflight.
@@ -330,15 +337,20 @@ impl Checker<'_> {
         held.map(|problem| sentence(&problem)).collect()
     }
 
-    /// Names an Elastic IP that has no association, without which `DisassociateAddress` cannot be dry-run.
-    fn unassociated(&self, seen: &[(GroupId, Observation)]) -> Option<String> {
-        let mut free = seen.iter().filter(|(_, seen)| seen.association.is_none());
-        let allocation = free
-            .find_map(|(group, seen)| self.cluster.address(*group, seen.address)?.allocation())?;
-        Some(format!(
-            "DisassociateAddress cannot be tested while {allocation} is not associated; the daemon tests it after \
-             the first claim."
-        ))
+    /// Names an Elastic IP for which `DisassociateAddress` cannot be dry-run.
+    fn untested_disassociation(&self, seen: &[(GroupId, Observation)]) -> Option<String> {
+        let mut untested = seen.iter().filter(|(_, seen)| association_with_node(seen).is_none());
+        untested.find_map(|(group, seen)| {
+            let allocation = self.cluster.address(*group, seen.address)?.allocation()?;
+            let state = match seen.association {
+                Some(_) => "is held outside the cluster",
+                None => "is not associated",
+            };
+            Some(format!(
+                "DisassociateAddress cannot be tested while {allocation} {state}; the daemon tests it after the first \
+                 claim."
+            ))
+        })
     }
 
     /// The name of an address for messages: its IP address, or the route's ID.
@@ -389,7 +401,7 @@ impl Checker<'_> {
             let interface = Arc::clone(interface);
             match ids.cloned() {
                 Some(AddressIds::ElasticIp { allocation_id, private_ip }) => {
-                    let held = seen.association.map(|association| association.id);
+                    let held = association_with_node(&seen).cloned();
                     tries.spawn(async move {
                         let ip = ElasticIp {
                             allocation: &allocation_id,

@@ -69,6 +69,21 @@ async fn a_holder_outside_the_cluster_is_named() {
 }
 
 #[tokio::test]
+async fn the_disassociation_from_an_outside_holder_is_untested_and_not_denied() {
+    let stub = Stub::new(|form| match &*form["Action"] {
+        "DisassociateAddress" => error(403, "UnauthorizedOperation"),
+        _ => healthy(form, "eni-z"),
+    });
+    let stub = stub.await;
+    let cloud = cloud(&stub).await;
+
+    let found = cloud.provider().full_preflight().await;
+    assert!(!found.concat().contains("not permitted"), "{found:?}");
+    let notes = cloud.provider().preflight_notes();
+    assert!(notes.unproven.concat().contains("is held outside the cluster"), "{notes:?}");
+}
+
+#[tokio::test]
 async fn an_unknown_holder_may_be_a_peer_whose_ids_are_not_known() {
     let stub = Stub::new(|form| healthy(form, "eni-z")).await;
     let mut settings = settings(&stub.url);
