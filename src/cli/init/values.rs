@@ -192,7 +192,12 @@ impl FromStr for Arbiter {
     fn from_str(text: &str) -> Result<Self, String> {
         // The name becomes part of an ARN, where other characters could be wildcards.
         match text.split_once('=') {
-            Some(("s3", bucket)) if is_name(bucket) => Ok(Self::S3(bucket.to_owned())),
+            Some(("s3", bucket)) if is_name(bucket) => match bucket_name_defect(bucket) {
+                Some(rule) => {
+                    Err(format!("S3 does not allow the bucket name {bucket}: a name {rule}"))
+                }
+                None => Ok(Self::S3(bucket.to_owned())),
+            },
             Some(("dynamodb", table)) if is_name(table) => Ok(Self::DynamoDb(table.to_owned())),
             Some(_) | None => {
                 Err("expected s3=BUCKET or dynamodb=TABLE, with a name and not a URL or ARN"
@@ -200,6 +205,26 @@ impl FromStr for Arbiter {
             }
         }
     }
+}
+
+/// The rule for the names of general purpose buckets that `name` breaks
+/// (<https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucketnamingrules.html>).
+fn bucket_name_defect(name: &str) -> Option<&'static str> {
+    const PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
+    const SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-".contains(c);
+    let is_reserved = PREFIXES.iter().any(|it| name.starts_with(it))
+        || SUFFIXES.iter().any(|it| name.ends_with(it));
+
+    let rules = [
+        (!(3..=63).contains(&name.len()), "has 3 to 63 characters"),
+        (!name.chars().all(is_allowed), "has only lowercase letters, digits, periods and hyphens"),
+        (name.trim_matches(['.', '-']) != name, "begins and ends with a letter or a digit"),
+        (name.contains(".."), "has no adjacent periods"),
+        (name.parse::<IpAddr>().is_ok(), "is not an IP address"),
+        (is_reserved, "has no prefix or suffix that AWS reserves"),
+    ];
+    rules.into_iter().find_map(|(is_broken, rule)| is_broken.then_some(rule))
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -292,6 +317,25 @@ impl FromStr for ConfigDir {
             _ if text == "none" => Ok(Self(None)),
             Ok(path) if path.is_dir() && path.parent().is_some() => Ok(Self(Some(path))),
             Ok(_) | Err(_) => Err("name an existing directory other than /, or none"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_name_that_s3_forbids_is_rejected() {
+        let parse = |name: &str| Arbiter::from_str(&format!("s3={name}"));
+        let long = "a".repeat(64);
+        for name in
+            ["My_Votes", "ab", &long, "votes-", ".votes", "a..b", "10.0.0.1", "xn--a", "a--x-s3"]
+        {
+            assert!(parse(name).is_err_and(|error| error.contains("S3 does not allow")), "{name}");
+        }
+        for name in ["abc", "vipward-5f3a9c01", "votes.example.com", &long[1..]] {
+            assert!(parse(name).is_ok(), "{name}");
         }
     }
 }
