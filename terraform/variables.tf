@@ -412,7 +412,7 @@ variable "permissions_boundary" {
 }
 
 variable "tags" {
-  description = "Tags for the resources that the module creates, except the volumes of self-healing nodes. The instances of those nodes get these tags, but not the provider's `default_tags`. No tag can override `vipward:cluster`, which is the cluster's original name."
+  description = "Tags for the resources that the module creates. No tag can override `vipward:cluster`, which is the cluster's original name."
   type        = map(string)
   default     = {}
 }
