@@ -46,6 +46,7 @@ use self::plan::Plan;
 use self::service::Service;
 use self::token::Token;
 use super::prerequisites::script::SiteFacts;
+use super::prerequisites::site_ports::Listeners;
 use super::prerequisites::{POLICY_FILE, Prerequisites, SCRIPT_FILE, policy};
 use super::{Exit, block_on, print};
 use crate::site::fit;
@@ -134,7 +135,8 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     token.access = me.and_then(|me| access::for_new_cluster(&config, me));
     let prerequisites = Prerequisites { config: &config, interfaces: &interfaces };
     let vpc = me.and(host.instance.as_ref()).and_then(|instance| instance.vpc.as_deref());
-    let facts = SiteFacts { vpc, live_vip: live_vip.as_ref() };
+    let listeners = me.map(|me| Listeners::discover(&config, me)).unwrap_or_default();
+    let facts = SiteFacts { vpc, live_vip: live_vip.as_ref(), listeners };
     let aws_files = [
         prerequisites.policy().map(|document| (POLICY_FILE, policy::render(&document))),
         prerequisites.script(&plan.service.ports, &facts).map(|script| (SCRIPT_FILE, script)),

@@ -4,6 +4,7 @@
 mod firewall;
 pub(super) mod policy;
 pub(super) mod script;
+pub(super) mod site_ports;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use vipward_discovery::Discovery;
 use vipward_sys::quoting::shell_word;
 
 use self::script::SiteFacts;
+use self::site_ports::Listeners;
 use super::{Exit, print, report_run_error};
 use crate::site::{self, Ports};
 
@@ -125,7 +127,9 @@ pub(super) fn print_script(path: &Path) -> Exit {
 
     let service = discovered_ports(&config).unwrap_or_default();
     let prerequisites = Prerequisites { config: &config, interfaces: &[] };
-    match prerequisites.script(&service, &SiteFacts::default()) {
+    let listeners = site::fit::local_node(&config).map(|me| Listeners::discover(&config, me));
+    let facts = SiteFacts { listeners: listeners.unwrap_or_default(), ..SiteFacts::default() };
+    match prerequisites.script(&service, &facts) {
         Some(script) => print::out(script.trim_end()),
         None => print::failure(
             false,

@@ -2,17 +2,21 @@
 # Prepares an AWS account for one vipward cluster. Run it in AWS CloudShell, or wherever the AWS CLI (1 or 2) has an
 # administrator's credentials:
 #
-#   bash prepare-aws.sh [--dry-run | --yes] [--vpc VPC_ID]
+#   bash prepare-aws.sh [--undo [NODE]] [--dry-run | --yes] [--vpc VPC_ID]
 #
 # It prints its plan and asks before it changes anything. A second run changes only what is still missing. The exit code
-# is 0 if nothing is missing afterwards, or if a dry run has found no obstacle.
+# is 0 if AWS shows that nothing is missing afterwards, or if a dry run has found no obstacle.
+#
+# With --undo, it returns the Elastic IP to a node's primary address, and prints what you can then delete.
 set -e
 
 # --- The cluster ---------------------------------------------------------------------------------------------------
 
 # BEGIN CLUSTER
-cluster='' region='' vpc='' site_host='' site_ports=() policy='' policy_terms=()
+cluster='' region='' vpc='' site_host='' site_ports=() primary_listeners=() policy='' policy_terms=()
+find_nodes() { :; }
 plan() { :; }
+plan_undo() { :; }
 # END CLUSTER
 
 # --- Calls ---------------------------------------------------------------------------------------------------------
@@ -22,6 +26,11 @@ readonly cluster_tag=vipward:cluster
 readonly own_address_tag=vipward:own-address
 # The errors with which AWS reports that it does not know a new resource yet.
 readonly not_yet_visible='InvalidAllocationID\.NotFound|Invalid IAM Instance Profile|no associated IAM Roles|NoSuchEntity'
+readonly throttled='RequestLimitExceeded|Throttling'
+# How long AWS may take to accept a change and to show it.
+readonly api_seconds=60
+readonly regenerate="After you have corrected vipward.toml on a node, write the script again there:
+  sudo vipward check --prerequisites --script > prepare-aws.sh"
 
 fail() {
     printf 'error: %s\n' "$*" >&2
@@ -44,7 +53,7 @@ exists() {
 call() {
     local deadline=$((SECONDS + 120))
     until attempt "$@"; do
-        [[ $reply =~ $not_yet_visible && $SECONDS -lt $deadline ]] ||
+        [[ $reply =~ $not_yet_visible|$throttled && $SECONDS -lt $deadline ]] ||
             fail "aws $1 $2 failed: $reply"$'\nFix the cause, and run this script again. It continues at this step.'
         sleep 2
     done
@@ -52,7 +61,8 @@ call() {
 
 # --- The plan ------------------------------------------------------------------------------------------------------
 
-sections=() descriptions=() commands=() notes=() obstacles=()
+# An obstacle prevents every change. A gap is something that the cluster needs, and that this script cannot supply.
+sections=() descriptions=() commands=() notes=() obstacles=() gaps=()
 
 # among WORD WORD...
 among() {
@@ -61,7 +71,7 @@ among() {
     return 1
 }
 
-# add_step SECTION DESCRIPTION COMMAND...: each section has its own question.
+# add_step SECTION DESCRIPTION COMMAND...
 add_step() {
     local command
     printf -v command '%q ' "${@:3}"
@@ -74,6 +84,8 @@ change() { add_step main "$1" call "${@:2}"; }
 note() { among "$*" "${notes[@]}" || notes+=("$*"); }
 
 obstacle() { among "$*" "${obstacles[@]}" || obstacles+=("$*"); }
+
+gap() { gaps+=("$*"); }
 
 # paragraph FIRST_PREFIX TEXT...: prints the text in lines of up to 80 columns.
 paragraph() {
@@ -99,24 +111,30 @@ print_section() {
     print_list "$2" "${items[@]}"
 }
 
-# apply SECTION QUESTION [WARNING...]
-apply() {
-    local answer=yes index
-    among "$1" "${sections[@]}" || return 0
-
+# confirm QUESTION [WARNING...]
+confirm() {
+    local answer=yes
     echo
-    (($# < 3)) || paragraph '' "${@:3}"
+    (($# < 2)) || paragraph '' "${@:2}"
     if [[ $mode == ask ]]; then
-        printf '%s [y/N] ' "$2"
+        printf '%s [y/N] ' "$1"
         read -r answer && [[ -t 0 ]] || echo
     fi
-    among "$answer" y Y yes Yes YES || return 1
+    among "$answer" y Y yes Yes YES
+}
+
+# apply SECTION [QUESTION [WARNING...]]: fails if the user declines. Without a question, each step asks its own.
+apply() {
+    local index result=0
+    among "$1" "${sections[@]}" || return 0
+    (($# == 1)) || confirm "${@:2}" || return 1
 
     for index in "${!sections[@]}"; do
         [[ ${sections[index]} == "$1" ]] || continue
-        eval "${commands[index]}"
-        [[ $1 == swap ]] || paragraph 'done: ' "${descriptions[index]}"
+        eval "${commands[index]}" || result=1
+        (($# == 1)) || paragraph 'done: ' "${descriptions[index]}"
     done
+    return "$result"
 }
 
 # --- Nodes ---------------------------------------------------------------------------------------------------------
@@ -130,14 +148,15 @@ find_vpc() {
     eni-*) filter=network-interface-id ;;
     i-*) filter=attachment.instance-id ;;
     *:*) filter=ipv6-addresses.ipv6-address ;;
-    *) filter=addresses.private-ip-address ;;
+    *) filter=private-ip-address ;;
     esac
 
     if [[ -z $vpc ]]; then
         look_up ec2 describe-network-interfaces --filters "Name=$filter,Values=$1" --query 'NetworkInterfaces[].VpcId'
         read -rd '' -a candidates <<<"$reply" || true
         vpc=${candidates[0]}
-        [[ $vpc ]] || fail "no VPC in $region has $1; check that these credentials belong to the cluster's account"
+        [[ $vpc ]] || fail "no VPC in $region has $1; check vipward.toml, and these credentials' account." \
+            "$regenerate"
         [[ $filter == attachment.* ]] || ((${#candidates[@]} == 1)) ||
             fail "several VPCs have $1 (${candidates[*]}); choose one with --vpc"
     fi
@@ -147,6 +166,7 @@ find_vpc() {
         --query "Reservations[].Instances[].[InstanceId, InstanceType, IamInstanceProfile.Arn,
                  Tags[?Key=='$cluster_tag'].Value | [0] || 'None']"
     instances=$reply
+    elastic_ips=$(list_elastic_ips) || fail "aws ec2 describe-addresses failed: $elastic_ips"
 }
 
 read_interfaces() {
@@ -185,12 +205,36 @@ select_node() {
 # find_node NAME NODE
 find_node() {
     if ! select_interface "$2" || [[ $instance == None ]]; then
-        fail "no instance in $vpc ($region) has $2 ($1); check vipward.toml, and these credentials' account"
+        [[ $is_undo ]] || fail "no instance in $vpc ($region) has $2 ($1); check vipward.toml, and these" \
+            "credentials' account. $regenerate"
+        echo "$1 ($2) no longer exists."
+        return
     fi
     [[ $2 == eni-* ]] || select_interface "$instance"
 
     node_names+=("$1") node_interfaces+=("$interface") node_instances+=("$instance")
     echo "$1 is $instance ($primary_ip) in $vpc."
+}
+
+# primary_place NAME: prints the place of the node's primary address. A place is INTERFACE/PRIVATE_IP.
+primary_place() (select_node "$1" && echo "$interface/$primary_ip")
+
+# node_at PLACE: prints the name of the node that has the place's interface, if any.
+node_at() {
+    local index
+    for index in "${!node_names[@]}"; do
+        [[ ${node_interfaces[index]} != "${1%/*}" ]] || echo "${node_names[index]}"
+    done
+}
+
+# public_ip_of NAME: prints the current public IP of the node's primary address, or None.
+public_ip_of() (read_interfaces && select_node "$1" && echo "$public_ip")
+
+# is_this_machine NAME
+is_this_machine() {
+    local primary
+    primary=$(primary_place "$1")
+    grep -sA1 -e "-- ${primary#*/}\$" /proc/net/fib_trie | grep -q 'host LOCAL'
 }
 
 # plan_tags NAME
@@ -414,10 +458,13 @@ plan_route() {
 
 # --- The role ------------------------------------------------------------------------------------------------------
 
+# Prints the name of the role that this script creates. IAM is global, and a name has at most 64 characters.
+own_role() { echo "vipward-${cluster:0:55-${#region}}-$region"; }
+
 # plan_role NAME: a node keeps its instance profile, if it has one.
 plan_role() {
-    local role=vipward-$cluster
-    role=${role:0:64}
+    local role
+    role=$(own_role)
     select_node "$1"
 
     if [[ $profile_arn == None ]]; then
@@ -468,13 +515,13 @@ plan_own_role() {
 # plan_policy ROLE: if the cluster has grown, its role gets a further policy, because no policy is ever replaced.
 plan_policy() {
     local resource='elastic-ip/|route-table/|:s3:::|:table/'
-    local names name=vipward-$cluster number=1 granted='' term is_complete=yes is_own=''
+    local names name=vipward-$cluster number=1 document granted='' term is_complete=yes is_own=''
 
     look_up iam list-role-policies --role-name "$1" --query PolicyNames
     read -rd '' -a names <<<"$reply" || true
     while among "$name" "${names[@]}"; do
-        look_up iam get-role-policy --role-name "$1" --policy-name "$name" --query PolicyDocument --output json
-        granted+=$reply number=$((number + 1)) name=vipward-$cluster+$number
+        document=$(regional_policy "$1" "$name") || exit
+        granted+=$document number=$((number + 1)) name=vipward-$cluster+$number
     done
 
     for term in "${policy_terms[@]}"; do
@@ -489,13 +536,30 @@ plan_policy() {
     fi
 }
 
-# add_policy ROLE NAME
+# regional_policy ROLE NAME: prints the policy, unless it belongs to a different region. As in `policy_terms`, its ARNs
+# have no region and no account.
+regional_policy() {
+    local document
+    look_up iam get-role-policy --role-name "$1" --policy-name "$2" --query PolicyDocument --output json
+    document=$(sed -E "s/:(ec2|dynamodb):($region|\*):[^:]*:/:\1:/g" <<<"$reply")
+    [[ $document =~ :ec2:[a-z-]+-[0-9]+: ]] || echo "$document"
+}
+
+# add_policy ROLE NAME: the policy applies only to this region, even if vipward.toml names none.
 add_policy() {
-    change "Add the policy $2 to the role $1." \
-        iam put-role-policy --role-name "$1" --policy-name "$2" --policy-document "$policy"
+    change "Add the policy $2 to the role $1." iam put-role-policy --role-name "$1" --policy-name "$2" \
+        --policy-document "$(sed -E "s/:(ec2|dynamodb):\*:/:\1:$region:/g" <<<"$policy")"
 }
 
 note_role_members() {
+    local others
+    others=$(other_role_members "$1") || exit
+    [[ -z $others ]] ||
+        note "These instances also have the role $1, and get its access to the VIPs and any arbiter: $others."
+}
+
+# other_role_members ROLE: prints the instances of this region that have the role, except the load balancers.
+other_role_members() {
     local profiles others=() listed_instance instance_type profile_arn instance_tag
     look_up iam list-instance-profiles-for-role --role-name "$1" --query 'InstanceProfiles[].Arn'
     read -rd '' -a profiles <<<"$reply" || true
@@ -504,160 +568,701 @@ note_role_members() {
         ! among "$profile_arn" "${profiles[@]}" || among "$listed_instance" "${node_instances[@]}" ||
             others+=("$listed_instance")
     done <<<"$instances"
-    ((${#others[@]} == 0)) || note "These instances also have the role $1, and could move the VIPs: ${others[*]}."
+    echo "${others[*]}"
 }
 
 # --- Elastic IPs ---------------------------------------------------------------------------------------------------
 
-read_elastic_ips() {
-    look_up ec2 describe-addresses --query "Addresses[].[AllocationId, PublicIp, NetworkInterfaceId || 'None',
-        PrivateIpAddress || 'None', Tags[?Key=='$own_address_tag'].Value | [0] || 'None']"
-    elastic_ips=$reply
+# The place of an Elastic IP that is not associated.
+readonly nowhere=None/None
+readonly address_cost='AWS charges about USD 3.65 a month for it, and the default quota is 5 per region.'
+# The allocation IDs of the cluster's VIPs.
+vips=()
+
+# Prints a line for each Elastic IP, or the error message. The fields are the allocation ID, the public IP, the place, the
+# association ID, and the interface for which this script has allocated the address.
+list_elastic_ips() {
+    local reply result=0
+    attempt ec2 describe-addresses --query "Addresses[].[AllocationId, PublicIp,
+        join('/', [NetworkInterfaceId || 'None', PrivateIpAddress || 'None']), AssociationId || 'None',
+        Tags[?Key=='$own_address_tag'].Value | [0] || 'None']" || result=1
+    echo "$reply"
+    return "$result"
 }
 
-# select_elastic_ip KEY: by its allocation ID, by INTERFACE/PRIVATE_IP, or by the interface for which it was allocated.
-select_elastic_ip() {
-    local allocated_for
-    while IFS=$'\t' read -r allocation elastic_ip bound_interface bound_ip allocated_for; do
+# elastic_ip KEY [LIST]: prints the first four fields of an Elastic IP, by its allocation ID, by its place, or by the
+# interface for which it was allocated. The default list is the one on which the plan is based.
+elastic_ip() {
+    local allocation ip place association owner
+    while read -r allocation ip place association owner; do
         # An address that has since been given to a different machine is no longer the node's.
-        among "$bound_interface" None "$allocated_for" || allocated_for=None
-        ! among "$1" "$allocation" "$bound_interface/$bound_ip" "$allocated_for" || return 0
-    done <<<"$elastic_ips"
-    return 1
+        among "${place%/*}" None "$owner" || owner=None
+        among "$1" "$allocation" "$place" "$owner" || continue
+        echo "$allocation $ip $place $association"
+        return
+    done <<<"${2-$elastic_ips}"
+    echo "None None $nowhere None"
 }
+
+# current_binding ALLOCATION: prints the address's place and association ID as EC2 shows them now, or `unknown`.
+current_binding() {
+    local list allocation=None binding
+    ! list=$(list_elastic_ips) || read -r allocation _ binding <<<"$(elastic_ip "$1" "$list")"
+    [[ $allocation != None ]] || binding='unknown unknown'
+    echo "$binding"
+}
+
+current_place() { current_binding "$1" | cut -d ' ' -f 1; }
 
 # find_elastic_ip ALLOCATION [EXPECTED_IP]
 find_elastic_ip() {
-    read_elastic_ips
-    select_elastic_ip "$1" || fail "this account has no Elastic IP $1 in $region; check vipward.toml"
-    echo "The VIP $1 is $elastic_ip."
+    local ip
+    read -r _ ip _ <<<"$(elastic_ip "$1")"
+    [[ $ip != None ]] || fail "this account has no Elastic IP $1 in $region; check vipward.toml. $regenerate"
+    echo "The VIP $1 is $ip."
+    vips+=("$1")
 
-    [[ -z $2 || $2 == "$elastic_ip" ]] ||
-        obstacle "You have told \`vipward init\` that the VIP is $2, but $1 is $elastic_ip. Run \`sudo vipward init" \
+    [[ -z $2 || $2 == "$ip" ]] ||
+        obstacle "You have told \`vipward init\` that the VIP is $2, but $1 is $ip. Run \`sudo vipward init" \
             "--start\` again, with the right allocation ID."
-    among "$bound_interface" None "${node_interfaces[@]}" ||
-        note "$elastic_ip is in use by $bound_interface. The cluster takes it only after \`sudo vipward bootstrap\`."
+}
+
+# note_holder ALLOCATION
+note_holder() {
+    local ip place
+    read -r _ ip place _ <<<"$(elastic_ip "$1")"
+    if [[ $place == "$nowhere" ]]; then
+        note "$ip is not associated, so it serves no clients until a master claims it."
+    elif [[ -z $(node_at "$place") ]]; then
+        note "$ip is in use by ${place%/*}. The cluster takes it only after \`sudo vipward bootstrap\`."
+    fi
 }
 
 # plan_binding ALLOCATION NAME PRIVATE_IP
 plan_binding() {
-    local own=None own_ip='' cost=''
-    select_node "$2"
-    ! select_elastic_ip "$interface" || own=$allocation own_ip=$elastic_ip
+    local primary target own occupant occupant_ip ip place
+    primary=$(primary_place "$2") || exit
+    target=${primary%/*}/$3
+    read -r own _ <<<"$(elastic_ip "${primary%/*}")"
+    read -r occupant occupant_ip _ <<<"$(elastic_ip "$target")"
+    read -r _ ip place _ <<<"$(elastic_ip "$1")"
 
-    if select_elastic_ip "$interface/$3" && ! among "$allocation" "$1" "$own"; then
-        obstacle "$2's address $3 already has the Elastic IP $elastic_ip. Choose a different address."
-    fi
+    among "$occupant" None "$1" "$own" ||
+        obstacle "$2's address $3 already has the Elastic IP $occupant_ip. Choose a different address."
 
-    select_elastic_ip "$1"
-    if [[ $bound_interface/$bound_ip == "$interface/$primary_ip" && $primary_ip != "$3" ]]; then
-        [[ $own != None ]] || cost="AWS charges about USD 3.65 a month for it, and the default quota is 5 per region."
-        add_step swap "Move $elastic_ip from $primary_ip to $3, and give $2 an Elastic IP of its own. $cost" swap "$@"
-    elif [[ $own != None && $public_ip == None ]]; then
-        change "Complete the swap: give $2 its own Elastic IP, $own_ip." ec2 associate-address --allocation-id "$own" \
-            --network-interface-id "$interface" --private-ip-address "$primary_ip" --allow-reassociation
-    elif [[ $own != None && $public_ip != "$own_ip" ]]; then
-        note "$2 does not need the Elastic IP $own_ip ($own) that this script has allocated. You can release it."
-    elif [[ $bound_interface == "$interface" && $bound_ip != "$3" ]]; then
-        note "$elastic_ip is on $bound_ip instead of $3. The next switchover corrects that."
+    if [[ $place == "$primary" && $place != "$target" ]]; then
+        plan_own_address "$2" "${primary%/*}"
+        plan_move "Move $ip from ${primary#*/} to $3, and give $2 its own Elastic IP." "$ip" "$2" swap "$1" "$2" "$target"
+    elif [[ ${place%/*} == "${primary%/*}" && $place != "$target" ]]; then
+        note "$ip is on ${place#*/} instead of $3. The next switchover corrects that."
     fi
 }
 
-# swap ALLOCATION NAME PRIVATE_IP: the VIP moves to that address, and the node's own Elastic IP takes its place. No call
-# relies on EC2 to displace an address, and `plan_binding` recognizes the state after each call.
-swap() {
-    local vip own own_ip association difference=''
-    select_node "$2"
-    is_on_primary_address "$1" || fail "$1 has moved meanwhile; run this script again"
-    vip=$elastic_ip
-
-    if select_elastic_ip "$interface"; then
-        own=$allocation own_ip=$elastic_ip
-    else
-        call ec2 allocate-address --domain vpc --query '[AllocationId, PublicIp]' --tag-specifications \
-            "ResourceType=elastic-ip,Tags=[{Key=$own_address_tag,Value=$interface},{Key=Name,Value=$cluster-$2}]"
-        read -r own own_ip <<<"$reply"
-        echo "done: Allocate $own_ip ($own) for $2."
-    fi
-
-    associate "$own" "$3"
-    association=$reply
-    compare_sites "$vip" "$own_ip"
-    call ec2 disassociate-address --association-id "$association"
-    [[ -z $difference ]] || fail "$difference"$'\n'"$vip was not moved. Fix the cause, and run this script again." \
-        "It reuses $own_ip ($own), which stays allocated."
-    echo "done: Test the site on $3."
-
-    is_on_primary_address "$1" || fail "$1 has moved meanwhile; run this script again"
-    associate "$1" "$3"
-    echo "done: Move $vip to $3."
-    associate "$own" "$primary_ip"
-    echo "done: Give $2 its own Elastic IP, $own_ip."
+# plan_own_address NAME INTERFACE
+plan_own_address() {
+    [[ $(elastic_ip "$2") != None* ]] ||
+        add_step main "Allocate an Elastic IP for $1. $address_cost" allocate_own_address "$1" "$2"
 }
 
-is_on_primary_address() {
-    read_elastic_ips
-    select_elastic_ip "$1" && [[ $bound_interface/$bound_ip == "$interface/$primary_ip" ]]
+# allocate_own_address NAME INTERFACE
+allocate_own_address() {
+    call ec2 allocate-address --domain vpc --tag-specifications \
+        "ResourceType=elastic-ip,Tags=[{Key=$own_address_tag,Value=$2},{Key=Name,Value=$cluster-$1}]"
 }
 
-# associate ALLOCATION PRIVATE_IP
-associate() {
-    call ec2 associate-address --allocation-id "$1" --network-interface-id "$interface" --private-ip-address "$2" \
-        --allow-reassociation --query AssociationId
+# own_address INTERFACE: prints the allocation ID and the public IP, as soon as EC2 lists them.
+own_address() {
+    local deadline=$((SECONDS + api_seconds)) list
+    until list=$(list_elastic_ips) && [[ $(elastic_ip "$1" "$list") != None* ]]; do
+        ((SECONDS < deadline)) || fail "EC2 does not list the Elastic IP that was allocated for $1; run this script again"
+        sleep 2
+    done
+    elastic_ip "$1" "$list" | cut -d ' ' -f 1,2
 }
 
-# compare_sites VIP OTHER_IP: sets `difference`, unless each port that works on the VIP responds alike on the other IP.
-compare_sites() {
-    local deadline port expected actual
-    difference="$1 accepts no connection from this machine on port ${site_ports[*]}, so the site cannot be tested."
-    difference+=" Run this script on a machine that the security group admits."
-
-    for port in "${site_ports[@]}"; do
-        expected=$(request "$1" "$port" "${site_host:-$1}")
-        [[ $expected != 'no connection' ]] || continue
-
-        # A new association takes some seconds to carry traffic.
-        deadline=$((SECONDS + 30)) difference=''
-        until actual=$(request "$2" "$port" "${site_host:-$1}") && [[ $actual == "$expected" ]]; do
-            if ((SECONDS >= deadline)); then
-                difference="port $port gives $expected on $1, but $actual on the secondary address. Check that vipward"
-                difference+=" is running, and that the load balancer listens on all addresses."
-                return
+# bind_address ALLOCATION PLACE [OTHER_PLACE]: repeats the association until EC2 shows it, or prints why it does not. It
+# stops if the address appears on the interface of neither place, because a new master has then claimed it.
+bind_address() {
+    local deadline=$((SECONDS + api_seconds)) next_call=0 reply problem place
+    while true; do
+        if ((SECONDS >= next_call)); then
+            if attempt ec2 associate-address --allocation-id "$1" --network-interface-id "${2%/*}" \
+                --private-ip-address "${2#*/}" --allow-reassociation; then
+                problem="EC2 has accepted the association of $1 with ${2#*/}, but does not show it."
+                next_call=$((SECONDS + 10))
+            else
+                problem="The association of $1 with ${2#*/} has failed: $reply"
             fi
-            sleep 1
-        done
+        fi
+
+        place=$(current_place "$1")
+        [[ $place != "$2" ]] || return 0
+        among "${place%/*}" unknown None "${2%/*}" "${3%/*}" || { echo "$1 has moved to $place meanwhile." && return 1; }
+        ((SECONDS < deadline)) || { echo "$problem" && return 1; }
+        sleep 1
     done
 }
 
-# request IP PORT HOST: describes the response. Only the usual ports of HTTP get a request, and HTTPS requires curl.
-request() {
-    local first='' status=''
-    exec 4< <(
-        exec 2>/dev/null 3<>"/dev/tcp/$1/$2" || exit
-        echo connected
-        if among "$2" 80 8080; then
-            printf 'GET / HTTP/1.0\r\nHost: %s\r\n\r\n' "$3" >&3
-            read -r _ status _ <&3 && echo "$status"
-        elif among "$2" 443 8443; then
-            curl -qsk --noproxy '*' -m 5 -o /dev/null -w '%{http_code}\n' --connect-to "::$1:" "https://$3:$2/"
-        fi
-    )
-    read -rt 5 first <&4 && read -rt 5 status <&4 || kill "$!" 2>/dev/null || true
+# unbind_address ALLOCATION: repeats the disassociation until EC2 shows it, or prints why it does not.
+unbind_address() {
+    local deadline=$((SECONDS + api_seconds)) reply problem="EC2 does not show that $1 is disassociated." association
+    while read -r _ association <<<"$(current_binding "$1")" && [[ $association != None ]]; do
+        ((SECONDS < deadline)) || { echo "$problem" && return 1; }
+        [[ $association == unknown ]] || attempt ec2 disassociate-address --association-id "$association" ||
+            problem="The disassociation of $1 has failed: $reply"
+        sleep 1
+    done
+}
 
-    if [[ $status =~ ^[1-5][0-9][0-9]$ ]]; then
-        echo "status $status"
-    elif [[ $first ]]; then
-        echo 'a connection'
-    else
-        echo 'no connection'
+# --- The way to the API --------------------------------------------------------------------------------------------
+
+# default_route SUBNET: prints the target of the subnet's IPv4 default route, or None.
+default_route() {
+    local target subnets found=None
+    look_up ec2 describe-route-tables --filters "Name=vpc-id,Values=$vpc" --query "RouteTables[].[
+        (Routes[?DestinationCidrBlock=='0.0.0.0/0' && State!='blackhole'] | [0] |
+        NatGatewayId || NetworkInterfaceId || TransitGatewayId || GatewayId || State) || 'None',
+        join(' ', [Associations[].SubnetId, Associations[?Main].RouteTableId][])]"
+    while read -r target subnets; do
+        [[ " $subnets " != *" $1 "* ]] || { found=$target && break; }
+        # Only the main table is followed by its own ID. It applies to the subnets that have no other.
+        [[ $subnets != *rtb-* ]] || found=$target
+    done <<<"$reply"
+    echo "$found"
+}
+
+# Prints the ID of the VPC's endpoint for the EC2 API, if it has one that the nodes would use.
+ec2_endpoint() {
+    look_up ec2 describe-vpc-endpoints --filters "Name=vpc-id,Values=$vpc" --query "VpcEndpoints[?PrivateDnsEnabled &&
+        ends_with(ServiceName, '.$region.ec2') && (State=='available' || State=='Available')].VpcEndpointId"
+    echo "$reply"
+}
+
+# plan_api_access NAME [VIP]: every load balancer must reach the API without a VIP. `VIP` is an Elastic IP that has no
+# private_ip, and so displaces the public IP of the node's primary address.
+plan_api_access() {
+    local facts primary subnet_id public is_first_interface own own_ip route endpoint
+    # The node's own traffic leaves through the first interface of its instance.
+    facts=$(select_node "$1" && device_of_vips=$device && select_interface "$instance" &&
+        echo "$interface/$primary_ip $subnet $public_ip $((device_of_vips == 0))") || exit
+    read -r primary subnet_id public is_first_interface <<<"$facts"
+    read -r own own_ip _ <<<"$(elastic_ip "${primary%/*}")"
+    route=$(default_route "$subnet_id") || exit
+    endpoint=$(ec2_endpoint) || exit
+
+    if [[ $own != None && $public == None && -z $2 ]]; then
+        # This also completes a swap that was killed halfway.
+        add_step main "Give $1 its own Elastic IP, $own_ip." give_own_address "$primary"
+    elif [[ $endpoint ]]; then
+        note "Untested: the way from the load balancers to the EC2 API, through the endpoint $endpoint."
+    elif [[ $route == None ]]; then
+        note "Untested: the way from $1 to the EC2 API. Its subnet has no default route, so it needs a proxy."
+    elif [[ $route != igw-* ]]; then
+        note "Untested: the way from $1 to the EC2 API, through $route."
+    elif [[ $2 ]] && ((is_first_interface)); then
+        gap "The VIP $2 displaces the public IP of $1, which then cannot reach the EC2 API after a failover, unless it" \
+            "uses a proxy. Give the VIP a private_ip, or create a VPC endpoint for EC2 (docs/aws.md)."
+    elif [[ $public == None ]]; then
+        plan_own_address "$1" "${primary%/*}"
+        add_step main "Give $1 that Elastic IP, because it has no other way to the EC2 API." give_own_address "$primary"
     fi
+
+    among "$own_ip" None "$public" || [[ $public == None ]] || is_vip_at "$primary" ||
+        note "$1 does not need the Elastic IP $own_ip ($own) that this script has allocated. You can release it."
+}
+
+# is_vip_at PLACE
+is_vip_at() { among "$(elastic_ip "$1" | cut -d ' ' -f 1)" "${vips[@]}"; }
+
+# give_own_address PLACE
+give_own_address() {
+    local own problem
+    own=$(own_address "${1%/*}") || exit
+    ! among "$(elastic_ip "$1" "$(list_elastic_ips)" | cut -d ' ' -f 1)" "${vips[@]}" ||
+        fail "a VIP has moved to ${1#*/} meanwhile; run this script again"
+    problem=$(bind_address "${own% *}" "$1") || fail "$problem"$'\nFix the cause, and run this script again.'
+}
+
+# --- Testing the site ----------------------------------------------------------------------------------------------
+
+# A new association may take this long to carry traffic.
+readonly site_seconds=30
+# After a move, the old association may still answer for this long.
+readonly settle_seconds=10
+
+can_connect() {
+    local result=''
+    exec 4< <(exec 2>/dev/null 3<>"/dev/tcp/$1/$2" && echo connected)
+    read -rt 5 result <&4 || kill -KILL "$!" 2>/dev/null || true
+    [[ $result ]]
+}
+
+# request IP PORT/PROTOCOL VIP: describes the response, from its most general property to its most specific one. Each
+# property ends with a semicolon. Digits in the page do not count, because they are mostly times and addresses.
+request() {
+    local port=${2%/*} protocol=${2#*/} output status type target page title=''
+    can_connect "$1" "$port" || { echo 'no connection;' && return; }
+    printf 'a connection;'
+    if [[ $protocol == tcp ]] || ! command -v curl >/dev/null; then echo && return; fi
+
+    output=$(curl -qsgk --noproxy '*' -m 5 --connect-to "::$1:" -w '\n%{http_code};%{content_type};%{redirect_url}' \
+        "$protocol://${site_host:-$3}:$port/" | LC_ALL=C tr -cd '\n -~' | tail -c 1000000)
+    IFS=';' read -r status type <<<"${output##*$'\n'}"
+    [[ $status == [1-5]?? ]] || { echo && return; }
+
+    target=$(sed -nE 's|.*;([a-z]+://[^/?]*).*|\1|p' <<<";$type")
+    page=$(tr -d '0-9;\n' <<<"${output%$'\n'*}")
+    [[ ! $page =~ \<title\>([^\<]{1,60}) ]] || title=${BASH_REMATCH[1]}
+    printf " status %s; type '%s'; redirect '%s'; title '%s'; checksum %s;\n" "$status" "${type%%;*}" "$target" \
+        "$title" "$(cksum <<<"$page" | cut -d ' ' -f 1)"
+}
+
+# observe_site VIP: prints a line for each port that accepts connections, with the properties that two responses share.
+observe_site() {
+    local port first second
+    for port in "${site_ports[@]}"; do
+        first=$(request "$1" "$port" "$1")
+        [[ $first != 'no connection;' ]] || continue
+        second=$(request "$1" "$port" "$1")
+        while [[ $first != 'a connection;' && $second != "$first"* ]]; do first=${first%;*;}\;; done
+        echo "$port $first"
+    done
+}
+
+# is_testable OBSERVATIONS: whether any port admits this machine.
+is_testable() { [[ $1 ]] && grep -qv 'status 403;' <<<"$1"; }
+
+# without_content OBSERVATIONS
+without_content() { sed -E 's/ checksum [0-9]+;//' <<<"$1"; }
+
+# is_as_good RESPONSE EXPECTED IP PORT/PROTOCOL VIP: the response came from that IP.
+is_as_good() {
+    [[ $1 != "$2"* && ($2 != *'status 5'* || $1 != *'status '[23]*) ]] || return 0
+    # The site itself may have changed since it was observed.
+    [[ $3 != "$5" && $1 == *'status '[23]* && $1 == "$(request "$5" "$4" "$5")" ]]
+}
+
+# compare_site IP VIP OBSERVATIONS SECONDS: fails unless each port responds on the IP as it did on the VIP, or succeeds
+# where it had an error. It then prints the port and both responses, on three lines.
+compare_site() {
+    local deadline=$((SECONDS + $4)) port expected actual
+    while read -r port expected; do
+        [[ $port ]] || continue
+        until actual=$(request "$1" "$port" "$2") && is_as_good "$actual" "$expected" "$1" "$port" "$2"; do
+            ((SECONDS < deadline)) || { printf '%s\n' "${port%/*}" "$expected" "$actual" && return 1; }
+            sleep 1
+        done
+    done <<<"$3"
+}
+
+# describe_difference DIFFERENCE PLACE_BEFORE PLACE_AFTER: names the first property that differs.
+describe_difference() {
+    local port expected actual index=0
+    { read -r port && IFS=';' read -ra expected && IFS=';' read -ra actual; } <<<"$1"
+    while [[ ${expected[index]} == "${actual[index]}" ]]; do index=$((index + 1)); done
+    actual[index]=${actual[index]:-no response}
+    printf 'Port %s gives %s %s, but %s %s.' "$port" "${expected[index]# }" "$2" "${actual[index]# }" "$3"
+    ((index < 2)) || printf ' That is a different site.'
+}
+
+# test_before IP VIP OBSERVATIONS NAME PRIVATE_IP: the IP leads to that address. Prints the cause of a failure.
+test_before() {
+    local difference port listener lines=''
+    difference=$(compare_site "$1" "$2" "$3" "$site_seconds") && return
+    describe_difference "$difference" "on $2" "on $4's address $5"
+
+    read -r port <<<"$difference"
+    for listener in "${primary_listeners[@]}"; do
+        [[ $listener != "tcp/$port "* || $is_undo ]] || lines+=$'\n  '${listener#* }
+    done
+    if [[ $lines ]]; then
+        echo " On every load balancer, remove the IP address from this listener, and restart the load balancer:$lines"
+    else
+        echo " Check that the load balancer on $4 listens on all addresses: no \`listen\` or \`bind\` line for that port"
+        echo "may name one. $([[ $is_undo ]] || echo "Also check that vipward is running on $4, because it adds $5.")"
+    fi
+    return 1
+}
+
+# test_after VIP OBSERVATIONS [ADVICE]: the content may have changed meanwhile. Prints the cause of a failure.
+test_after() {
+    local difference
+    sleep "$settle_seconds"
+    difference=$(compare_site "$1" "$1" "$(without_content "$2")" $((site_seconds - settle_seconds))) && return
+    describe_difference "$difference" 'before the move' 'after it'
+    echo "${3:+ $3}"
+    return 1
+}
+
+# --- Moving a VIP that is in service -------------------------------------------------------------------------------
+
+# plan_move DESCRIPTION VIP NAME COMMAND...: the move changes the public IP of that node. The command gets one more
+# argument, `tested` or `untested`.
+plan_move() {
+    local observations ports listener port
+    ! is_this_machine "$3" ||
+        obstacle "This machine is $3, and would lose its connection to AWS in the middle of the swap. Run this script" \
+            "in AWS CloudShell."
+
+    observations=$(observe_site "$2")
+    ports=" $(grep -v 'status 403;' <<<"$observations" | cut -d / -f 1 | tr '\n' ' ')"
+    if is_testable "$observations"; then
+        add_step swap "$1" "${@:4}" tested
+        note "The swap's tests cover these TCP ports, which admit this machine:${ports% }."
+        command -v curl >/dev/null || note 'Without curl, the tests only connect, and cannot compare the responses.'
+    else
+        add_step swap "$1" "${@:4}" untested
+        note "The swap cannot be tested, because $2 does not admit this machine on port ${site_ports[*]%/*}. That is" \
+            "normal if the site admits only a CDN. Admit this machine, or choose the swap without a test, which" \
+            "--yes never does."
+    fi
+
+    for listener in "${primary_listeners[@]}"; do
+        port=${listener%% *}
+        [[ $is_undo || ($port == tcp/* && $ports == *" ${port#*/} "*) ]] ||
+            note "Untested: $port. The swap takes the VIP from this listener, unless you have removed its IP address:" \
+                "${listener#* }"
+    done
+}
+
+# confirm_move tested|untested WARNING...
+confirm_move() {
+    if [[ $1 == tested ]]; then
+        confirm 'Make the swap now?' "${@:2}" \
+            'The script tests the site before and after, and reverses a swap that fails.'
+    elif [[ $mode == ask ]]; then
+        confirm 'Make the swap WITHOUT A TEST?' "${@:2}" 'The script cannot tell whether the site still works afterwards.'
+    else
+        printf '\nThe swap cannot be tested, so --yes does not make it.\n'
+        return 1
+    fi
+}
+
+# observe_before_move VIP tested|untested
+observe_before_move() {
+    local observations
+    observations=$(observe_site "$1")
+    [[ $2 == untested ]] || is_testable "$observations" || fail "$1 no longer admits this machine, so it was not moved"
+    echo "$observations"
+}
+
+# swap ALLOCATION NAME PLACE tested|untested: the VIP moves to that place, and the node's own Elastic IP replaces it.
+swap() {
+    local primary vip own own_ip observations problem
+    primary=$(primary_place "$2") || exit
+    read -r _ vip _ <<<"$(elastic_ip "$1")"
+    own=$(own_address "${primary%/*}") || exit
+    read -r own own_ip <<<"$own"
+
+    confirm_move "$4" "$2's outgoing traffic will come from $own_ip. Add that address to every allow-list that has" \
+        "$vip before you answer. The swap ends all connections through $vip, including SSH sessions, and new ones can" \
+        'fail for some seconds.' || return 1
+    observations=$(observe_before_move "$vip" "$4") || exit
+
+    if [[ $observations ]]; then
+        problem=$(rehearse_swap "$own" "$own_ip" "$3" "$vip" "$observations" "$2")
+    else
+        problem=$(unbind_address "$own")
+    fi || fail "$problem"$'\n'"$vip was not moved. Fix the cause, and run this script again. It reuses $own_ip" \
+        "($own), which stays allocated."
+    [[ $4 == untested ]] || echo "done: Test the site on ${3#*/}."
+
+    move_vip "$2" "$1" "$own" "$primary" "$3" "$observations"
+}
+
+# rehearse_swap OWN OWN_IP PLACE VIP OBSERVATIONS NAME: tests the site through the node's own Elastic IP, and frees that
+# address again. Prints the cause of a failure.
+rehearse_swap() {
+    local deadline=$((SECONDS + api_seconds)) reply result=0
+    # Only a refused request is repeated. A duplicate that took effect after the swap would displace the VIP.
+    until AWS_MAX_ATTEMPTS=1 attempt ec2 associate-address --allocation-id "$1" --network-interface-id "${3%/*}" \
+        --private-ip-address "${3#*/}" --allow-reassociation; do
+        [[ $reply =~ $not_yet_visible|$throttled && $SECONDS -lt $deadline ]] ||
+            { echo "aws ec2 associate-address failed: $reply" && return 1; }
+        sleep 2
+    done
+    until [[ $(current_place "$1") == "$3" ]]; do
+        ((SECONDS < deadline)) || { echo "EC2 does not show $2 on ${3#*/}." && return 1; }
+        sleep 1
+    done
+
+    test_before "$2" "$4" "$5" "$6" "${3#*/}" || result=1
+    unbind_address "$1" && return "$result"
+}
+
+# move_vip NAME ALLOCATION OWN FROM TO OBSERVATIONS: one of the two places is the node's primary address. OWN is the
+# Elastic IP that is on that address while the VIP is not, or None.
+move_vip() {
+    local result=0 signal=''
+    [[ $(current_place "$2") == "$4" ]] ||
+        fail "$2 has moved meanwhile, or EC2 does not show it. Nothing was moved; run this script again."
+
+    echo 'Ctrl-C now waits for the end of the swap. If this session is lost and the site fails, restore it with:'
+    print_restoration "$@"
+
+    # The subshell and its programs ignore the signals. This shell handles them when the subshell has ended.
+    trap 'signal=yes' HUP INT QUIT TERM
+    (
+        trap '' HUP INT QUIT TERM PIPE TSTP
+        # A request that hangs must not use up the time for the retries.
+        # shellcheck disable=SC2317 # `attempt` calls it.
+        aws() { AWS_MAX_ATTEMPTS=1 command aws --cli-connect-timeout 5 --cli-read-timeout 15 "$@"; }
+        move_or_restore "$@"
+    ) || result=$?
+    trap - HUP INT QUIT TERM
+
+    ((result == 0)) || exit 1
+    [[ -z $signal ]] || fail 'interrupted after the swap, which is complete; run this script again to verify the rest'
+}
+
+# place_vip NAME ALLOCATION OWN FROM TO: no call relies on EC2 to displace an address. Prints the cause of a failure.
+place_vip() {
+    local primary
+    primary=$(primary_place "$1")
+    if [[ $5 == "$primary" ]]; then
+        { [[ $3 == None ]] || unbind_address "$3"; } && bind_address "$2" "$5" "$4"
+    else
+        bind_address "$2" "$5" "$4" && { [[ $3 == None ]] || bind_address "$3" "$primary"; }
+    fi
+}
+
+# move_or_restore NAME ALLOCATION OWN FROM TO OBSERVATIONS: nothing in here may exit halfway, not even a failed `echo`.
+move_or_restore() {
+    local vip problem place primary advice="A backend's allow-list may lack the new public IP of $1."
+    read -r _ vip _ <<<"$(elastic_ip "$2")"
+    primary=$(primary_place "$1")
+
+    if problem=$(place_vip "${@:1:5}" && test_after "$vip" "$6" "$advice" && require_place "$2" "$5" "$4"); then
+        echo "done: Move $vip to ${5#*/}."
+        ! is_testable "$6" || echo 'done: Test the site again.'
+        return 0
+    fi
+    echo "error: $problem" >&2
+
+    place=$(current_place "$2")
+    if ! among "${place%/*}" unknown None "${4%/*}" "${5%/*}"; then
+        echo "$vip stays there, because a different master has claimed it. Run this script again." >&2
+        [[ $3 == None ]] || bind_address "$3" "$primary" >&2
+        report_cut_off "$1" "$2" >&2
+        return 1
+    fi
+
+    echo "Returning $vip to ${4#*/}." >&2
+    # If the node's own address cannot be freed, the VIP must displace it.
+    if { place_vip "${@:1:3}" "$5" "$4" || { [[ $4 == "$primary" ]] && bind_address "$2" "$4"; }; } >&2; then
+        if problem=$(test_after "$vip" "$6"); then
+            echo "$vip is on ${4#*/} again$(! is_testable "$6" || echo ', and the site responds as before')."
+            echo 'Fix the cause, and run this script again.'
+        else
+            echo "$vip is on ${4#*/} again, but the site has not recovered. $problem"
+        fi >&2
+    fi
+    {
+        report_cut_off "$1" "$2"
+        echo 'EC2 can still carry out a delayed request. If the site fails now or later, restore it with:'
+        print_restoration "$@"
+    } >&2
+    return 1
+}
+
+# require_place ALLOCATION PLACE FORMER_PLACE: the last look at a move. Prints the cause of a failure.
+require_place() {
+    local deadline=$((SECONDS + api_seconds)) place
+    # A daemon that is still running takes up to ten seconds to reclaim a VIP from a different node.
+    [[ ${2%/*} == "${3%/*}" ]] || sleep 10
+    while place=$(current_place "$1") && [[ $place == unknown ]] && ((SECONDS < deadline)); do sleep 1; done
+
+    [[ $place != "$2" ]] || return 0
+    echo "The place of $1 is now $place instead of $2.${is_undo:+ Check that every daemon is stopped.}"
+    return 1
+}
+
+# report_cut_off NAME ALLOCATION
+report_cut_off() {
+    local consequence='reach the AWS API, an arbiter and the backends outside the VPC' vip
+    read -r _ vip _ <<<"$(elastic_ip "$2")"
+    case $(current_place "$2") in
+    "$nowhere") echo "CUT OFF: $vip is not associated, so no client reaches the site." ;;
+    unknown) echo "EC2 does not show where $vip is, so it is unknown whether clients reach the site." ;;
+    esac
+    case $(public_ip_of "$1" 2>/dev/null) in
+    None) echo "CUT OFF: $1 has no public IP, which it needs to $consequence." ;;
+    '') echo "It is unknown whether $1 has a public IP, which it needs to $consequence." ;;
+    esac
+}
+
+# print_restoration NAME ALLOCATION OWN FROM: the commands that restore the state before the move.
+print_restoration() {
+    local primary command="  aws ec2 associate-address --region $region --allow-reassociation --allocation-id"
+    primary=$(primary_place "$1")
+    echo "$command $2 --network-interface-id ${4%/*} --private-ip-address ${4#*/}"
+    [[ $4 == "$primary" || $3 == None ]] ||
+        echo "$command $3 --network-interface-id ${primary%/*} --private-ip-address ${primary#*/}"
+}
+
+# --- The way back --------------------------------------------------------------------------------------------------
+
+# What the user can delete after --undo: commands for what has this script's tags, and descriptions of the rest.
+deletions=() leftovers=()
+# The nodes whose primary address has a VIP after --undo.
+keepers=()
+
+deletion() { among "  aws $* --region $region" "${deletions[@]}" || deletions+=("  aws $* --region $region"); }
+
+leftover() { among "$*" "${leftovers[@]}" || leftovers+=("$*"); }
+
+# plan_return ALLOCATION
+plan_return() {
+    local ip place name primary public loss='' holder
+    read -r _ ip place _ <<<"$(elastic_ip "$1")"
+    holder=$(node_at "$place")
+    name=${chosen_node:-$holder}
+    [[ $holder ]] || { note "$ip is not on a load balancer, so it stays as it is." && return; }
+    if [[ $chosen_node ]] && ((${#vips[@]} > 1)); then
+        obstacle 'A primary address takes only one Elastic IP. Omit the node, so that each VIP stays on its own.'
+        return
+    fi
+
+    primary=$(primary_place "$name") || exit
+    if [[ $place == "$primary" ]]; then
+        keepers+=("$name")
+    elif is_vip_at "$primary" || among "$name" "${keepers[@]}"; then
+        gap "$ip stays on ${place#*/}, because a different VIP has the primary address of $name. Configure" \
+            "${place#*/} in the operating system, or $ip stops working at the next reboot (docs/uninstall.md)."
+    else
+        keepers+=("$name")
+        public=$(public_ip_of "$name") || exit
+        [[ $public == None ]] || loss=" $name loses its public IP $public."
+        [[ $public == None || $(elastic_ip "$primary") != None* ]] || loss+=' EC2 does not return an automatic address.'
+        [[ $public != None ]] || note "$name has no public IP, so the site can be tested only after the swap."
+        [[ $holder == "$name" ]] || ! is_this_machine "$holder" ||
+            obstacle "This machine is $holder, whose connections the swap ends. Run this script in AWS CloudShell."
+        plan_move "Move $ip from ${place#*/} ($holder) to ${primary#*/} ($name).$loss" "$ip" "$name" \
+            swap_back "$1" "$name" "$public"
+    fi
+}
+
+# swap_back ALLOCATION NAME PUBLIC_IP tested|untested: the VIP replaces that public IP on the node's primary address.
+swap_back() {
+    local primary vip place own observations problem
+    primary=$(primary_place "$2") || exit
+    read -r _ vip place _ <<<"$(elastic_ip "$1")"
+    read -r own _ <<<"$(elastic_ip "$primary")"
+
+    confirm_move "$4" "Stop vipward on every node before you answer. $2's outgoing traffic will come from $vip, which" \
+        "must be in the allow-lists of the services that it calls. The swap ends all connections through $vip and to" \
+        "$2, including SSH sessions, and new ones can fail for some seconds." || return 1
+    observations=$(observe_before_move "$vip" "$4") || exit
+    # A page may name the machine that has served it.
+    [[ ${place%/*} == "${primary%/*}" ]] || observations=$(without_content "$observations")
+
+    if [[ $3 != None ]]; then
+        problem=$(test_before "$3" "$vip" "$observations" "$2" "${primary#*/}") ||
+            fail "$problem"$'\n'"$vip was not moved. Fix the cause, and run this script again."
+        [[ $4 == untested ]] || echo "done: Test the site on ${primary#*/}."
+    fi
+    move_vip "$2" "$1" "$own" "$place" "$primary" "$observations"
+}
+
+# list_node_leftovers NAME [PRIVATE_IP...]: the addresses are the node's `private_ip` values.
+list_node_leftovers() {
+    local own own_ip place association address
+    among "$1" "${node_names[@]}" || return 0
+    select_node "$1"
+
+    read -r own own_ip place association <<<"$(elastic_ip "$interface")"
+    if [[ $own != None ]]; then
+        [[ $place == "$nowhere" ]] || deletions+=("  # The next two commands take the public IP $own_ip from $1.")
+        [[ $place == "$nowhere" ]] || deletion ec2 disassociate-address --association-id "$association"
+        deletion ec2 release-address --allocation-id "$own"
+    fi
+    among "$cluster" "$instance_tag" "$interface_tag" &&
+        deletion ec2 delete-tags --resources "$instance" "$interface" --tags "Key=$cluster_tag,Value=$cluster"
+
+    for address in "${@:2}"; do
+        [[ " $addresses " != *" $address "* ]] || is_vip_at "$interface/$address" ||
+            leftover "The private address $address of $1 ($interface)."
+    done
+    [[ $checks_source != False ]] || leftover "The disabled source/destination check of $1 ($interface)."
+    leftover "The rules for the traffic between the nodes, in ${groups%% *}."
+    [[ $profile_arn == None ]] || list_role_leftovers "${profile_arn##*/}" "$instance"
+}
+
+# list_role_leftovers PROFILE INSTANCE
+list_role_leftovers() {
+    local role others name document policies=() is_shared='' detach
+    look_up iam get-instance-profile --instance-profile-name "$1" --query 'InstanceProfile.Roles[0].RoleName'
+    role=$reply
+    [[ $role != None ]] || return 0
+
+    look_up iam list-role-policies --role-name "$role" --query PolicyNames
+    for name in $reply; do
+        [[ ${name%+*} == "vipward-$cluster" ]] || continue
+        document=$(regional_policy "$role" "$name") || exit
+        if [[ $document ]]; then policies+=("$name"); else is_shared=yes; fi
+    done
+    others=$(other_role_members "$role") || exit
+    look_up iam get-role --role-name "$role" --query "Role.Tags[?Key=='$cluster_tag'].Value | [0]"
+    if [[ $reply != "$cluster" || $others || $is_shared ]]; then
+        ((${#policies[@]} == 0)) ||
+            leftover "The policy ${policies[*]} of the role $role${others:+, which $others also has}."
+        return
+    fi
+
+    # Every instance must have left the profile before the profile is deleted.
+    look_up ec2 describe-iam-instance-profile-associations --filters "Name=instance-id,Values=$2" \
+        --query "IamInstanceProfileAssociations[?InstanceId=='$2'].AssociationId"
+    for detach in $reply; do
+        detach="  aws ec2 disassociate-iam-instance-profile --association-id $detach --region $region"
+        deletions=("$detach" "${deletions[@]}")
+    done
+    deletion iam remove-role-from-instance-profile --instance-profile-name "$1" --role-name "$role"
+    deletion iam delete-instance-profile --instance-profile-name "$1"
+    for name in "${policies[@]}"; do deletion iam delete-role-policy --role-name "$role" --policy-name "$name"; done
+    deletion iam delete-role --role-name "$role"
+}
+
+# Lists the Elastic IPs that this script has allocated for interfaces that no longer exist.
+list_orphaned_addresses() {
+    local allocation ip place owner
+    while read -r allocation ip place _ owner; do
+        [[ $owner != eni-* || $place != "$nowhere" ]] || select_interface "$owner" ||
+            leftover "The unused Elastic IP $ip ($allocation), which was allocated for $owner," \
+                "perhaps of a different cluster."
+    done <<<"$elastic_ips"
+}
+
+# --- Main ----------------------------------------------------------------------------------------------------------
+
+usage() {
+    echo "usage: bash $0 [--undo [NODE]] [--dry-run | --yes] [--vpc VPC_ID]"
+    exit "$1"
+}
+
+# Reads the account, and plans whatever differs from the state that the nodes need.
+make_plan() {
+    sections=() descriptions=() commands=() notes=() obstacles=() gaps=() reservations=() vips=() keepers=()
+    node_names=() node_interfaces=() node_instances=() deletions=() leftovers=()
+    find_nodes
+    [[ -z $chosen_node ]] || among "$chosen_node" "${node_names[@]}" ||
+        fail "$chosen_node is not one of the load balancers (${node_names[*]})"
+    if [[ $is_undo ]]; then plan_undo; else plan; fi
+}
+
+# Plans again until nothing is left to do. AWS can take a while to show a change.
+verify() {
+    local deadline=$((SECONDS + api_seconds))
+    until make_plan >/dev/null && ((${#commands[@]} + ${#obstacles[@]} == 0)); do
+        if ((SECONDS >= deadline)); then
+            print_list 'AWS does not show these changes:' "${descriptions[@]}" "${obstacles[@]}" >&2
+            fail 'the result differs from the plan; run this script again'
+        fi
+        sleep 3
+    done
 }
 
 print_ssh_addresses() {
     local name items=()
-    ((${#node_names[@]} > 0)) || return 0
-
-    read_interfaces
     for name in "${node_names[@]}"; do
         select_node "$name"
         [[ $public_ip != None ]] || public_ip="$primary_ip (it has no public IP)"
@@ -666,16 +1271,10 @@ print_ssh_addresses() {
     print_list 'Addresses for SSH:' "${items[@]}"
 }
 
-# --- Main ----------------------------------------------------------------------------------------------------------
-
-usage() {
-    echo "usage: bash $0 [--dry-run | --yes] [--vpc VPC_ID]"
-    exit "$1"
-}
-
-mode=ask
+mode=ask is_undo='' chosen_node=''
 while (($# > 0)); do
     case $1 in
+    --undo) is_undo=yes && if [[ $2 && $2 != -* ]]; then chosen_node=$2 && shift; fi ;;
     --dry-run) mode=dry-run ;;
     --yes) [[ $mode == dry-run ]] || mode=yes ;;
     --vpc) [[ $2 == vpc-* ]] || usage 2 >&2 && vpc=$2 && shift ;;
@@ -687,12 +1286,14 @@ done
 
 command -v aws >/dev/null || fail 'the AWS CLI is not installed; run this script in AWS CloudShell'
 region=${region:-${AWS_REGION:-${AWS_DEFAULT_REGION:-$(aws configure get region || true)}}}
-[[ $region ]] || fail 'vipward.toml names no region; set AWS_REGION'
+[[ $region =~ ^[a-z0-9-]+$ ]] || fail 'vipward.toml names no valid region; set AWS_REGION'
 export AWS_REGION=$region AWS_DEFAULT_REGION=$region AWS_PAGER='' AWS_CLI_AUTO_PROMPT=off
 
-plan
+make_plan
 if ((${#obstacles[@]} > 0)); then
     print_list 'Nothing was changed, because:' "${obstacles[@]}" >&2
+    [[ ${obstacles[*]} != *'Choose a different'* && ${obstacles[*]} != *'different name'* ]] ||
+        printf '\n%s\n' "$regenerate" >&2
     exit 1
 fi
 
@@ -700,21 +1301,42 @@ print_section main 'Plan:'
 print_section return-routes 'The return routes, after a separate question:'
 print_section swap 'The swap, after a separate question:'
 print_list 'Notes:' "${notes[@]}"
-if [[ $mode == dry-run ]] && ((${#commands[@]} > 0)); then
-    printf '\nThis was a dry run, so nothing was changed.\n'
-    exit 0
+
+if ((${#commands[@]} > 0)); then
+    print_list 'This script cannot fix:' "${gaps[@]}"
+    if [[ $mode == dry-run ]]; then
+        printf '\nThis was a dry run, so nothing was changed.\n'
+        exit 0
+    fi
+
+    is_complete=yes
+    apply main 'Make these changes?' || fail 'you have declined, so nothing was changed'
+    apply return-routes 'Create the return routes?' \
+        "The return routes send the real servers' outgoing traffic through the master, so it stops while there" \
+        'is none.' || is_complete=''
+    apply swap || is_complete=''
+
+    if [[ -z $is_complete ]]; then
+        read_interfaces
+        print_ssh_addresses
+        fail 'some changes were declined; run this script again to make them'
+    fi
+    verify
 fi
 
-is_complete=yes
-apply main 'Make these changes?' || fail 'you have declined, so nothing was changed'
-apply return-routes 'Create the return routes?' \
-    "The return routes send the real servers' outgoing traffic through the master, so it stops while there is none." ||
-    is_complete=''
-apply swap 'Make the swap now?' \
-    'The script first tests the site on the secondary address. The swap then ends all connections through the Elastic' \
-    "IP, including SSH sessions, and new ones can fail for some seconds. The node's outgoing traffic will come from" \
-    'its new Elastic IP, so add that address to any allow-list that has the old one.' || is_complete=''
-
 print_ssh_addresses
-[[ $is_complete ]] || fail 'you have declined some changes; run this script again to make them'
-printf '\nAWS is prepared for the cluster %s.\n' "$cluster"
+if [[ $is_undo ]]; then
+    ((${#deletions[@]} == 0)) || printf '\n%s\n' "These commands delete what has this script's tags. It has not run them:"
+    ((${#deletions[@]} == 0)) || printf '%s\n' "${deletions[@]}"
+    print_list 'Review these, which have no tag, or which others may use:' "${leftovers[@]}"
+fi
+if ((${#gaps[@]} > 0)); then
+    print_list 'Still missing:' "${gaps[@]}" >&2
+    exit 1
+fi
+
+if [[ -z $is_undo ]]; then
+    printf '\nAWS is prepared for the cluster %s.\n' "$cluster"
+elif ((${#keepers[@]} > 0)); then
+    printf '\nThe Elastic IP is on the primary address of %s, where it needs no daemon.\n' "${keepers[*]}"
+fi

@@ -39,6 +39,9 @@ fn the_steps_follow_an_edited_file() {
         "find_node a eni-0a",
         "find_node b 10.0.1.11",
         "plan_private_ip a 10.0.1.20",
+        "plan_api_access b ''",
+        "plan_return eipalloc-0a",
+        "list_node_leftovers b 10.0.1.21",
         "plan_tags b",
         "plan_forwarding b",
         "plan_traffic tcp 7500 10.0.1.11 10.0.1.10",
@@ -48,6 +51,16 @@ fn the_steps_follow_an_edited_file() {
     ] {
         assert_eq!(steps.matches(expected).count(), 1, "{expected}\n{steps}");
     }
+}
+
+#[test]
+fn the_script_allows_the_traffic_between_haproxy_peers() {
+    let config = config::parse(EDITED, "vipward.toml").unwrap();
+    let ports = Ports { peers: [10000].into(), ..Ports::default() };
+    let script =
+        Prerequisites { config: &config, interfaces: &[] }.script(&ports, &SiteFacts::default());
+
+    assert!(script.unwrap().contains("plan_traffic tcp 10000 10.0.1.11 10.0.1.10"));
 }
 
 #[test]
@@ -98,14 +111,17 @@ fn the_script_looks_up_no_instance_if_the_vips_are_not_on_ec2() {
                  addresses = [{ kind = 'announced', ip = '10.0.1.60' }]";
     let (steps, _) = steps_and_policy(&format!("{nodes}{group}"));
 
-    assert!(steps.contains("    plan_bucket votes") && !steps.contains("    find_node"), "{steps}");
+    assert!(
+        steps.contains("    plan_bucket votes") && !steps.contains("    find_node "),
+        "{steps}"
+    );
 }
 
 #[test]
 fn user_text_stays_text_in_the_script() {
     let text = EDITED.replace(":9000", ":9000/$(false)'");
     let config = config::parse(&text, "vipward.toml").unwrap();
-    let facts = SiteFacts { vpc: Some("`false` \"$x"), live_vip: None };
+    let facts = SiteFacts { vpc: Some("`false` \"$x"), ..SiteFacts::default() };
     let script = Prerequisites { config: &config, interfaces: &[] }
         .script(&Ports::default(), &facts)
         .unwrap();
