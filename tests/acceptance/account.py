@@ -4,9 +4,10 @@ import contextlib
 import os
 import signal
 import subprocess
+import time
 
 import bindings
-from cloud import client
+from cloud import LAG_SECONDS, client
 from harness.network import delete_namespace, inside, plug
 from image import run
 from lab import OWN_IMAGES
@@ -19,6 +20,8 @@ INTERNET = "internet"
 API = f"{AUTOMATIC}.0.1"
 VIP, PEER_IP = f"{ELASTIC}.1", f"{ELASTIC}.2"
 ADDRESSES = {"lb-a": "10.0.1.10", "lb-b": "10.0.2.10"}
+# Replaces `sleep` in the script, so that its deadlines pass about five times as fast.
+FAST_CLOCK = {"BASH_FUNC_sleep%%": "() { SECONDS=$((SECONDS + 4 * $1)); command sleep $(($1 < 10 ? 1 : 2)); }"}
 
 
 def is_change(action):
@@ -35,7 +38,15 @@ class Account:
             for number in "123"
         }
         self.group = self.ec2.create_security_group(GroupName="web", Description="web", VpcId=self.vpc)["GroupId"]
+        self.internet_gateway = self.ec2.create_internet_gateway()["InternetGateway"]["InternetGatewayId"]
+        self.ec2.attach_internet_gateway(InternetGatewayId=self.internet_gateway, VpcId=self.vpc)
+        (table,) = self.ec2.describe_route_tables(Filters=[{"Name": "vpc-id", "Values": [self.vpc]}])["RouteTables"]
+        self.ec2.create_route(
+            RouteTableId=table["RouteTableId"], DestinationCidrBlock="0.0.0.0/0", GatewayId=self.internet_gateway
+        )
 
+        # CloudShell has version 2 of the AWS CLI. `script` is the process of the latest run.
+        self.cli_version, self.script = 2, None
         self.instances, self.interfaces = {}, {}
         for name, address in ADDRESSES.items():
             self.launch(name, address)
@@ -81,25 +92,50 @@ class Account:
         bindings.displace_others(self.lab.cloud, allocation)
         self.lab.cloud.follow()
 
+    def disassociate(self, allocation):
+        for address in bindings.associations(self.lab.cloud):
+            if address["AllocationId"] == allocation:
+                self.ec2.disassociate_address(AssociationId=address["AssociationId"])
+        self.lab.cloud.follow()
+
+    def allocation_of(self, ip):
+        return self.ec2.describe_addresses(PublicIps=[ip])["Addresses"][0]["AllocationId"]
+
+    def wait_for_network(self):
+        """Returns when packets follow the changes so far."""
+        time.sleep(2 * LAG_SECONDS)
+        self.lab.cloud.data_plane.submit(lambda: None).result()
+
     def public_ips(self):
         """By private address."""
         return {address["PrivateIpAddress"]: address["PublicIp"] for address in bindings.associations(self.lab.cloud)}
 
-    def run_script(self, path, *options, answers="", code=0, on_change=lambda changes, process: None):
-        """Runs the script as in CloudShell. Returns its output, and the calls that changed something."""
+    def environment(self):
+        return self.lab.environment | {"PATH": self.lab.path_with_aws_cli(self.cli_version)}
+
+    def run_commands(self, text):
+        """Runs what the script has printed, in CloudShell."""
+        with inside(INTERNET):
+            done = subprocess.run(["bash", "-ec", text], env=self.environment(), capture_output=True, text=True)
+        demand(done.returncode == 0, f"these commands have failed:\n{text}\n{done.stderr}")
+
+    def run_script(self, path, *options, answers="", code=0, on_change=lambda *_: None, is_fast=False, on=INTERNET):
+        """Runs the script in a network namespace. Returns its output, and the calls that changed something."""
         changes = []
 
         def observe(action):
             if is_change(action):
                 changes.append(action)
-                on_change(changes, process)
+                on_change(changes, self.script)
 
         self.lab.gateway.cli_observer = observe
-        with inside(INTERNET):
-            process = subprocess.Popen(
-                ["bash", path.name, *options],
+        environment = self.environment() | (FAST_CLOCK if is_fast else {})
+        with inside(on):
+            process = self.script = subprocess.Popen(
+                # A background job ignores SIGINT, unlike a terminal's.
+                ["env", "--default-signal=INT", "bash", path.name, *options],
                 cwd=path.parent,
-                env=self.lab.environment,
+                env=environment,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -120,7 +156,7 @@ class Account:
             if len(changes) == count:
                 os.killpg(process.pid, signal.SIGKILL)
 
-        return self.run_script(path, "--yes", code=None, on_change=interrupt)[1]
+        return self.run_script(path, "--yes", code=None, on_change=interrupt, is_fast=True)[1]
 
     def remove(self):
         ec2, iam, s3, created = self.ec2, self.iam, client("s3"), self.lab.resources() - self.before
@@ -144,7 +180,9 @@ class Account:
                 s3.delete_object(Bucket=bucket, Key=item["Key"])
             s3.delete_bucket(Bucket=bucket)
 
+        ec2.detach_internet_gateway(InternetGatewayId=self.internet_gateway, VpcId=self.vpc)
         for prefix, delete, key in (
+            ("igw-", ec2.delete_internet_gateway, "InternetGatewayId"),
             ("eipalloc-", ec2.release_address, "AllocationId"),
             ("eni-", ec2.delete_network_interface, "NetworkInterfaceId"),
             ("subnet-", ec2.delete_subnet, "SubnetId"),

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import subprocess
 from collections import Counter
 
@@ -17,7 +18,8 @@ from waiting import demand, wait_until
 
 NODES = f"--nodes {','.join(ADDRESSES.values())}"
 SECONDARY = "10.0.1.20,10.0.2.20"
-SWAP = ["AllocateAddress", "AssociateAddress", "DisassociateAddress", "AssociateAddress", "AssociateAddress"]
+SWAP = ["AssociateAddress", "DisassociateAddress", "AssociateAddress", "AssociateAddress"]
+ROLE = f"vipward-web-{REGION}"
 TRUST = '{"Version":"2012-10-17","Statement":[]}'
 
 
@@ -28,10 +30,10 @@ def vipward(lab, *arguments):
     return subprocess.run([program, *arguments], env=os.environ, capture_output=True, text=True, check=True).stdout
 
 
-def write_script(account, options):
+def write_script(account, options, region=REGION):
     account.lab.count += 1
     directory = account.lab.directory / f"files {account.lab.count}"
-    vipward(account.lab, "init", "--dir", directory, "--region", REGION, *options.split())
+    vipward(account.lab, "init", "--dir", directory, "--region", region, *options.split())
     run("shellcheck", directory / "prepare-aws.sh")
     return directory / "prepare-aws.sh"
 
@@ -41,14 +43,22 @@ def live_site_script(account, secondary=SECONDARY):
 
 
 @contextlib.contextmanager
-def serving_site(listen="0.0.0.0"):
-    """A web server on lb-a's addresses."""
+def serving_site(account, pages=None, allow_list=None):
+    """A web server on lb-a, with a page for each of its addresses. Its backend is on the internet."""
+
+    pages = pages or {"0.0.0.0": "lb-a"}
+
+    def respond(address):
+        source = {private: public for public, private in account.lab.cloud.elastic.items()}.get("10.0.1.10")
+        return pages[address].encode() if source and (allow_list is None or source in allow_list) else None
+
     plug(None, "site", "site", bridge="subnet1")
     ip("site", *(f"address add 10.0.1.{host}/24 dev eth0" for host in (10, 20)), "route add default via 10.0.1.1")
     try:
         with contextlib.ExitStack() as stack:
             with inside("site"):
-                stack.enter_context(serving((listen, 80), lambda _: b"lb-a"))
+                for address in pages:
+                    stack.enter_context(serving((address, 80), lambda _, address=address: respond(address)))
             wait_until("the site serves", is_serving)
             yield
     finally:
@@ -102,10 +112,14 @@ def require_swapped(account):
     return own
 
 
+def flat(text):
+    return " ".join(text.split())
+
+
 def require_no_change(account, script, *options, expected, **settings):
     output, changes = account.run_script(script, *options, **settings)
     demand(not changes, f"the script has called {changes}:\n{output}")
-    demand(expected in " ".join(output.split()), f"the script did not print {expected!r}:\n{output}")
+    demand(expected in flat(output), f"the script did not print {expected!r}:\n{output}")
 
 
 def require_complete(account, script):
@@ -113,70 +127,223 @@ def require_complete(account, script):
 
 
 def the_script_prepares_a_live_site(lab):
-    with existing_account(lab) as account, serving_site():
+    with existing_account(lab) as account, serving_site(account):
         script = live_site_script(account)
         require_no_change(account, script, "--dry-run", expected=f"Move {VIP} from 10.0.1.10 to 10.0.1.20")
         require_no_change(account, script, answers="\n", code=1, expected="declined")
 
         _, changes = account.run_script(script, answers="y\nn\n", code=1)
         demand(not set(SWAP) & set(changes), f"the swap was declined, but the script has called {changes}")
+        demand("AllocateAddress" in changes, "the main plan has not allocated lb-a's address")
         rules = {f"{port} {address}/32" for port in ("tcp/7400", "udp/7601") for address in ADDRESSES.values()}
         demand(ingress_rules(account) == rules, f"the rules are {ingress_rules(account)}")
         demand("votes" in lab.resources(), "there is no bucket")
 
         policy = json.loads(script.with_name("iam-policy.json").read_text())
-        demand(lab.cloud.policies("vipward-web") == [policy], "the role's policy is not iam-policy.json")
+        demand(lab.cloud.policies(ROLE) == [policy], "the role's policy is not iam-policy.json")
         for name in ADDRESSES:
-            demand(profile(account, name) == "vipward-web", f"{name} has no role")
+            demand(profile(account, name) == ROLE, f"{name} has no role")
             tags = interface(account, name)["TagSet"]
             demand(tags == [{"Key": "vipward:cluster", "Value": "web"}], f"{name} has the tags {tags}")
 
         output, changes = account.run_script(script, answers="y\n")
         demand(changes == SWAP, f"the swap has called {changes}")
-        demand(f"lb-a: {require_swapped(account)}" in output, f"lb-a's new address is missing:\n{output}")
+        own = require_swapped(account)
+        demand(own in output.partition("[y/N]")[0], f"the question does not name lb-a's new address:\n{output}")
+        demand(f"lb-a: {own}" in output and "AWS is prepared" in output, f"the conclusion is missing:\n{output}")
         require_complete(account, script)
+        require_conditions_enforced(account)
+        require_way_back(account, script, own)
+
+
+def require_conditions_enforced(account):
+    """The gateway lets the role take the VIP only from a tagged interface, and read only in its region."""
+    gateway, (vip,) = account.lab.gateway, account.ec2.describe_addresses(PublicIps=[VIP])["Addresses"]
+    tag = {"Resources": [vip["NetworkInterfaceId"]], "Tags": [{"Key": "vipward:cluster", "Value": "web"}]}
+    for change, expected in ((account.ec2.delete_tags, False), (account.ec2.create_tags, True)):
+        change(**tag)
+        is_allowed = gateway.permits(ROLE, "DisassociateAddress", {"AssociationId": vip["AssociationId"]})
+        demand(is_allowed == expected, f"after {change.__name__}, the permission is {is_allowed}")
+
+    reads = [gateway.permits(ROLE, "DescribeAddresses", {}, region) for region in (REGION, "us-west-2")]
+    demand(reads == [True, False], f"the permissions to read are {reads}")
+
+
+def require_way_back(account, script, own):
+    output, changes = account.run_script(script, "--undo", "lb-a", answers="y\n", is_fast=True)
+    demand(changes == ["DisassociateAddress", "AssociateAddress"], f"--undo has called {changes}")
+    demand(account.public_ips() == {"10.0.1.10": VIP, "10.0.2.10": PEER_IP}, str(account.public_ips()))
+    for expected in (f"lb-a loses its public IP {own}.", "The S3 bucket votes.", "The private address 10.0.2.20"):
+        demand(expected in flat(output), f"--undo did not print {expected!r}:\n{output}")
+
+    account.run_commands("\n".join(re.findall("^  aws .*", output.partition("has not run them")[2], re.M)))
+    left = {address["PublicIp"] for address in account.ec2.describe_addresses()["Addresses"]} & {own, VIP, PEER_IP}
+    demand(
+        left == {VIP, PEER_IP} and ROLE not in account.lab.resources(), f"the commands have left {left}, or the role"
+    )
+    demand(not any(interface(account, name)["TagSet"] for name in ADDRESSES), "the commands have left a tag")
+    wait_until("the site serves", is_serving)
+
+
+def the_script_reverses_a_swap_that_an_allow_list_breaks(lab):
+    allow_list = {VIP}
+    with existing_account(lab) as account, serving_site(account, allow_list=allow_list):
+        script = live_site_script(account)
+        output, _ = account.run_script(script, "--yes", code=1, is_fast=True)
+        for expected in ("status 200 before the move, but status 404", "the site responds as before"):
+            demand(expected in output and "AWS is prepared" not in output, output)
+        demand(account.public_ips() == {"10.0.1.10": VIP, "10.0.2.10": PEER_IP}, str(account.public_ips()))
+        demand(is_serving(), "the site is down")
+
+        allow_list.add(re.search(r"will come from ([\d.]+\d)", flat(output))[1])
+        account.run_script(script, "--yes", is_fast=True)
+        own = require_swapped(account)
+
+        allow_list.remove(VIP)
+        output, _ = account.run_script(script, "--undo", "--yes", code=1, is_fast=True)
+        demand("the site responds as before" in output and require_swapped(account) == own, output)
 
 
 def the_script_resumes_after_each_change(lab):
-    with existing_account(lab) as account, serving_site():
+    with existing_account(lab) as account, serving_site(account):
         script, changes = live_site_script(account), []
-        while "AllocateAddress" not in changes:
+        while "AssociateAddress" not in changes:
             changes += account.interrupt_script(script, 1)
             demand(len(changes) < 30, f"the script makes no progress: {changes}")
         repeated = {action: count for action, count in Counter(changes).items() if count > 1}
         per_node = dict.fromkeys(["AssignPrivateIpAddresses", "CreateTags", "AssociateIamInstanceProfile"], 2)
         demand(repeated == per_node | {"AuthorizeSecurityGroupIngress": 4}, f"the script has called {changes}")
 
-        for count in range(len(SWAP)):
+        for count in range(len(SWAP) + 1):
             if count:
                 account.associate(account.allocation, "lb-a")
-                demand(account.interrupt_script(script, count) == SWAP[1 : count + 1], "the swap has different calls")
-            wait_until("the site serves after the interruption", is_serving)
-            account.run_script(script, "--yes")
+                account.wait_for_network()
+                demand(account.interrupt_script(script, count) == SWAP[:count], "the swap has different calls")
+            account.wait_for_network()
+            account.run_script(script, "--yes", is_fast=True)
             require_swapped(account)
         require_complete(account, script)
 
 
 def the_script_does_not_swap_if_the_site_fails_on_the_secondary_address(lab):
-    with existing_account(lab) as account, serving_site(listen="10.0.1.10"):
-        output, _ = account.run_script(live_site_script(account), "--yes", code=1)
-        demand("no connection on the secondary address" in output, output)
-        demand(account.public_ips() == {"10.0.1.10": VIP, "10.0.2.10": PEER_IP}, str(account.public_ips()))
-
-
-def the_script_does_not_swap_a_vip_that_has_moved(lab):
-    def fail_over(changes, _):
-        if changes[-1] == "DisassociateAddress":
-            account.associate(account.allocation, "lb-b", "10.0.2.20")
-
-    with existing_account(lab) as account, serving_site():
+    cases = {
+        "but no connection on lb-a's address 10.0.1.20": {"10.0.1.10": "lb-a"},
+        "That is a different site": {"10.0.1.10": "shop", "10.0.1.20": "welcome"},
+    }
+    with existing_account(lab) as account:
         script = live_site_script(account)
-        output, _ = account.run_script(script, "--yes", code=1, on_change=fail_over)
-        demand("has moved" in output, output)
+        for expected, pages in cases.items():
+            with serving_site(account, pages):
+                output, _ = account.run_script(script, "--yes", code=1, is_fast=True)
+            demand(expected in output and "`listen` or `bind` line" in output, output)
+            demand(account.public_ips() == {"10.0.1.10": VIP, "10.0.2.10": PEER_IP}, str(account.public_ips()))
 
-        account.run_script(script, "--yes")
-        public = account.public_ips()
-        demand(public["10.0.2.20"] == VIP and "10.0.1.10" in public, f"the addresses are {public}")
+
+def the_script_swaps_a_site_whose_content_changes(lab):
+    def publish(changes, _):
+        pages["0.0.0.0"] += " more"
+
+    pages = {"0.0.0.0": "news"}
+    with existing_account(lab) as account, serving_site(account, pages):
+        account.run_script(live_site_script(account), "--yes", on_change=publish, is_fast=True)
+        require_swapped(account)
+
+
+def the_script_refuses_the_swap_on_the_node(lab):
+    with existing_account(lab) as account, serving_site(account):
+        require_no_change(
+            account, live_site_script(account), "--yes", code=1, on="site", expected="This machine is lb-a"
+        )
+
+
+def only_the_user_can_choose_a_swap_without_a_test(lab):
+    with existing_account(lab) as account:
+        script = live_site_script(account)
+        require_no_change(account, script, "--dry-run", expected="admits only a CDN")
+
+        output, changes = account.run_script(script, "--yes", code=1)
+        demand("--yes does not make it" in output and not set(SWAP) & set(changes), output)
+
+        output, _ = account.run_script(script, answers="y\n", is_fast=True)
+        demand("WITHOUT A TEST" in output and "done: Test" not in output, output)
+        demand(account.public_ips()["10.0.1.20"] == VIP, str(account.public_ips()))
+
+
+def the_script_gives_each_node_a_way_to_the_api(lab):
+    with existing_account(lab) as account:
+        ec2 = account.ec2
+        account.associate(account.allocation, "lb-b")
+        account.disassociate(account.allocation)
+        account.launch("private", "10.0.3.10")
+        table = ec2.create_route_table(VpcId=account.vpc)["RouteTable"]["RouteTableId"]
+        association = ec2.associate_route_table(RouteTableId=table, SubnetId=account.subnets["3"])["AssociationId"]
+        ec2.create_route(
+            RouteTableId=table, DestinationCidrBlock="0.0.0.0/0", NetworkInterfaceId=account.interfaces["lb-a"]
+        )
+        script = write_script(account, f"{NODES},10.0.3.10 --vip {account.allocation},{SECONDARY},10.0.3.20")
+
+        service = {"ServiceName": f"com.amazonaws.{REGION}.ec2", "VpcEndpointType": "Interface"}
+        endpoint = ec2.create_vpc_endpoint(VpcId=account.vpc, PrivateDnsEnabled=True, **service)["VpcEndpoint"]
+        output = flat(account.run_script(script, "--dry-run")[0])
+        demand(f"through the endpoint {endpoint['VpcEndpointId']}" in output and "Allocate" not in output, output)
+        ec2.delete_vpc_endpoints(VpcEndpointIds=[endpoint["VpcEndpointId"]])
+
+        output = flat(account.run_script(script, "--yes")[0])
+        demand(set(account.public_ips()) == set(ADDRESSES.values()), f"the public IPs are {account.public_ips()}")
+        demand(f"Untested: the way from lb-c to the EC2 API, through {account.interfaces['lb-a']}" in output, output)
+
+        output, _ = account.run_script(write_script(account, f"{NODES},10.0.3.10 --vip {account.allocation}"), code=1)
+        demand("displaces the public IP of lb-a" in flat(output) and "AWS is prepared" not in output, output)
+        ec2.disassociate_route_table(AssociationId=association)
+
+
+def the_script_detects_a_change_that_aws_has_ignored(lab):
+    def ignore_tags(query, perform):
+        return (200, [], b"<CreateTagsResponse/>") if query.get("Action") == "CreateTags" else perform()
+
+    with existing_account(lab) as account:
+        account.launch("second", "10.0.1.11")
+        script = write_script(account, "--nodes 10.0.1.10,10.0.1.11 --arbiter s3=votes --vip secondary-ip=10.0.1.50")
+        lab.gateway.intercept = ignore_tags
+        try:
+            output, _ = account.run_script(script, "--yes", code=1, is_fast=True)
+        finally:
+            lab.gateway.intercept = None
+        demand("does not show these changes:\n- Tag lb-a" in output and "AWS is prepared" not in output, output)
+
+
+def a_policy_for_a_different_region_does_not_count(lab):
+    with existing_account(lab) as account:
+        account.launch("second", "10.0.1.11")
+        give_profile(account, "servers", "lb-a", "second")
+        options = "--nodes 10.0.1.10,10.0.1.11 --witness 10.0.3.10 --vip secondary-ip=10.0.1.50"
+        other = write_script(account, options, "us-west-2").with_name("iam-policy.json").read_text()
+        account.iam.put_role_policy(RoleName="servers", PolicyName="vipward-web", PolicyDocument=other)
+
+        # This case also runs version 1 of the AWS CLI.
+        account.cli_version = 1
+        account.run_script(write_script(account, options), "--yes")
+        query = {"NetworkInterfaceId": account.interfaces["second"]}
+        demand(lab.gateway.permits("servers", "AssignPrivateIpAddresses", query), "the node cannot claim its VIP")
+
+
+def the_script_does_not_take_the_vip_from_a_new_master(lab):
+    with existing_account(lab) as account, serving_site(account):
+        script = live_site_script(account)
+        for moment in (SWAP[:2], SWAP[:3]):
+
+            def fail_over(changes, _, moment=moment):
+                if changes[-len(moment) :] == moment:
+                    account.associate(account.allocation, "lb-b", "10.0.2.20")
+
+            account.associate(account.allocation, "lb-a")
+            account.wait_for_network()
+            output, _ = account.run_script(script, "--yes", code=1, on_change=fail_over, is_fast=True)
+            demand("has moved" in output and account.public_ips()["10.0.2.20"] == VIP, output)
+
+            account.run_script(script, "--yes")
+            public = account.public_ips()
+            demand(public["10.0.2.20"] == VIP and "10.0.1.10" in public, f"the addresses are {public}")
 
 
 def the_script_keeps_a_shared_role_and_admits_a_witness(lab):
@@ -184,18 +351,19 @@ def the_script_keeps_a_shared_role_and_admits_a_witness(lab):
         for name, address in (("second", "10.0.1.11"), ("witness", "10.0.3.10"), ("backend", "10.0.3.11")):
             account.launch(name, address)
         give_profile(account, "servers", "lb-a", "second", "backend")
-        options = "--nodes 10.0.1.10,10.0.1.11 --witness 10.0.3.10 --vip secondary-ip=10.0.1.50"
+        options = "--nodes 10.0.1.10,10.0.1.11 --witness 10.0.3.10 --vip secondary-ip=10.0.1.50 --no-seamless"
         script = write_script(account, options)
 
-        output = " ".join(account.run_script(script, "--yes")[0].split())
-        demand(f"could move the VIPs: {account.instances['backend']}." in output, output)
+        output = flat(account.run_script(script, "--yes")[0])
+        demand(f"the VIPs and any arbiter: {account.instances['backend']}." in output, output)
         demand(output.count(account.instances["backend"]) == 2, f"the security group's note is missing: {output}")
         demand(profile(account, "lb-a") == "servers-profile" and not profile(account, "witness"), "a wrong profile")
         demand(ingress_rules(account) == {f"tcp/7400 10.0.{host}/32" for host in ("1.10", "1.11", "3.10")}, output)
         require_complete(account, script)
 
         # A cluster that has grown gets a second policy.
-        account.run_script(write_script(account, f"{options} --vip {account.allocation}"), "--yes")
+        allocation = account.ec2.allocate_address(Address="198.51.100.3", Domain="vpc")["AllocationId"]
+        account.run_script(write_script(account, f"{options} --vip {allocation},10.0.1.20,10.0.1.21"), "--yes")
         names = account.iam.list_role_policies(RoleName="servers")["PolicyNames"]
         demand(names == ["vipward-web", "vipward-web+2"], f"the policies are {names}")
 
@@ -235,14 +403,14 @@ def the_script_creates_routes_and_asks_separately_for_return_routes(lab):
 
 
 def the_script_names_a_missing_permission_and_continues_later(lab):
-    with existing_account(lab) as account, serving_site():
+    with existing_account(lab) as account, serving_site(account):
         script = live_site_script(account)
         lab.gateway.denied = {"DescribeSecurityGroups"}
         require_no_change(account, script, "--yes", code=1, expected="ec2:DescribeSecurityGroups")
 
-        for action in ("AuthorizeSecurityGroupIngress", "AllocateAddress", "DisassociateAddress"):
+        for action in ("AllocateAddress", "AuthorizeSecurityGroupIngress", "DisassociateAddress"):
             lab.gateway.denied = {action}
-            output, _ = account.run_script(script, "--yes", code=1)
+            output, _ = account.run_script(script, "--yes", code=1, is_fast=True)
             demand(f"ec2:{action}" in output and account.public_ips()["10.0.1.10"] == VIP, output)
 
         lab.gateway.denied = set()
@@ -274,7 +442,7 @@ def the_script_stops_at_what_belongs_to_others(lab):
         }
         document = json.dumps({"Version": "2012-10-17", "Statement": [foreign]})
         account.iam.put_role_policy(RoleName="servers", PolicyName="vipward-web", PolicyDocument=document)
-        account.iam.create_role(RoleName="vipward-web", AssumeRolePolicyDocument=TRUST)
+        account.iam.create_role(RoleName=ROLE, AssumeRolePolicyDocument=TRUST)
 
         vips = f"--vip {account.allocation},10.0.1.20,10.0.9.20 --vip route=192.168.255.1,{table}"
         output, changes = account.run_script(
@@ -290,18 +458,25 @@ def the_script_stops_at_what_belongs_to_others(lab):
             "already has a route",
             "policy vipward-web for different VIPs",
             "was not created for this cluster",
+            "write the script again",
         ):
-            demand(obstacle in " ".join(output.split()), f"the script did not print {obstacle!r}:\n{output}")
+            demand(obstacle in flat(output), f"the script did not print {obstacle!r}:\n{output}")
 
 
-# CI runs `the_script_prepares_a_live_site`.
+# CI runs `the_script_prepares_a_live_site` and `the_script_reverses_a_swap_that_an_allow_list_breaks`.
 RELEASE = [
     the_script_resumes_after_each_change,
     the_script_does_not_swap_if_the_site_fails_on_the_secondary_address,
-    the_script_does_not_swap_a_vip_that_has_moved,
+    the_script_swaps_a_site_whose_content_changes,
+    the_script_refuses_the_swap_on_the_node,
+    only_the_user_can_choose_a_swap_without_a_test,
+    the_script_gives_each_node_a_way_to_the_api,
+    the_script_detects_a_change_that_aws_has_ignored,
+    a_policy_for_a_different_region_does_not_count,
+    the_script_does_not_take_the_vip_from_a_new_master,
     the_script_keeps_a_shared_role_and_admits_a_witness,
     the_script_creates_routes_and_asks_separately_for_return_routes,
     the_script_names_a_missing_permission_and_continues_later,
     the_script_stops_at_what_belongs_to_others,
 ]
-ALL = [the_script_prepares_a_live_site, *RELEASE]
+ALL = [the_script_prepares_a_live_site, the_script_reverses_a_swap_that_an_allow_list_breaks, *RELEASE]

@@ -91,6 +91,10 @@ class Cloud:
             Tags=[{"Key": f"aws:ec2launchtemplate:{key}", "Value": value} for key, value in tags.items()],
         )
 
+    def tags(self, resource: str) -> dict[str, str]:
+        found = self.ec2.describe_tags(Filters=[{"Name": "resource-id", "Values": [resource]}])["Tags"]
+        return {tag["Key"]: tag["Value"] for tag in found}
+
     def role_of(self, profile: str) -> Any:
         return self.iam.get_instance_profile(InstanceProfileName=profile)["InstanceProfile"]["Roles"][0]["RoleName"]
 

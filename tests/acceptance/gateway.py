@@ -1,6 +1,6 @@
 """The only AWS endpoint in the lab. It passes calls to LocalStack and adds what LocalStack lacks.
 
-It checks the nodes' calls against their roles' policies, serves instance metadata, quotas, Auto Scaling, Run Command and
+It checks the nodes' calls against their roles' policies and their conditions, serves instance metadata, quotas, Auto Scaling, Run Command and
 Session Manager's API, limits the addresses of an interface and the instance types, and tells the `Cloud` about changes.
 """
 
@@ -12,13 +12,13 @@ import json
 import re
 import urllib.parse
 from collections.abc import Callable
-from fnmatch import fnmatchcase
 from functools import partial
 from ipaddress import ip_network
 from typing import Any
 
 import bindings
 import cbor2
+import iam
 from cloud import REGION, Cloud
 from harness import metadata
 from machine import PORT, Instance, Machine
@@ -61,6 +61,8 @@ class Gateway(http.server.ThreadingHTTPServer):
         self.observer: Callable[[str], None] = lambda _: None
         # The same, except for the nodes' calls. A request to S3 is identified by its method.
         self.cli_observer: Callable[[str], None] = lambda _: None
+        # Decides the response to each call that is not a node's, from its query and a function that carries it out.
+        self.intercept: Callable[[dict[str, str], Callable[[], Response]], Response] | None = None
         # Whether responses show the private address of each Elastic IP. Terraform's tests expect LocalStack's own.
         self.shows_bindings = False
         # Instance profiles that EC2 does not know yet. Each is refused once.
@@ -69,36 +71,38 @@ class Gateway(http.server.ThreadingHTTPServer):
         # A cache. To invalidate it, replace it, so that a read in progress stores its obsolete result in the old one.
         self.policies: dict[str, list[Any]] = {}
 
-    def allows(self, role: str, action: str, arns: list[str]) -> bool:
-        """Evaluates actions and resources, but not conditions."""
+    def allows(self, role: str, action: str, arns: list[str], region: str = REGION) -> bool:
         policies = self.policies
         if role not in policies:
             policies[role] = self.cloud.policies(role)
-        patterns = [
-            pattern
-            for policy in policies[role]
-            for statement in policy["Statement"]
-            if action in listed(statement["Action"]) and action not in self.denied_to_nodes
-            for pattern in listed(statement["Resource"])
-        ]
-        return bool(patterns) and all(any(fnmatchcase(arn, pattern) for pattern in patterns) for arn in arns)
 
-    def permits(self, role: str, action: str, query: dict[str, str]) -> bool:
-        resources = (
-            {"RouteTableId": "route-table"}
-            if action == "ReplaceRoute"
-            else {"AllocationId": "elastic-ip", "NetworkInterfaceId": "network-interface"}
-        )
-        arns = [
-            f"arn:aws:ec2:{REGION}:{ACCOUNT}:{kind}/{query[key]}" for key, kind in resources.items() if key in query
-        ]
-        if action == "AssociateAddress":  # The interface's instance is a resource of the call too.
-            arns += [
-                f"arn:aws:ec2:{REGION}:{ACCOUNT}:instance/{machine.instance.id}"
-                for machine in list(self.cloud.machines.values())
-                if machine.instance.interface == query.get("NetworkInterfaceId")
-            ]
-        return self.allows(role, f"ec2:{action}", arns)
+        def context(arn: str, key: str) -> str | None:
+            if key.startswith("aws:ResourceTag/"):
+                return self.cloud.tags(arn.rpartition("/")[2]).get(key.partition("/")[2])
+            owner = None if arn == "*" else ACCOUNT
+            return {"aws:RequestedRegion": region, "aws:PrincipalAccount": ACCOUNT, "aws:ResourceAccount": owner}[key]
+
+        return action not in self.denied_to_nodes and iam.allows(policies[role], action, arns, context)
+
+    def permits(self, role: str, action: str, query: dict[str, str], region: str = REGION) -> bool:
+        """The resources of each call are those of the Service Authorization Reference."""
+        ids = {"elastic-ip": query.get("AllocationId"), "network-interface": query.get("NetworkInterfaceId")}
+        if action == "ReplaceRoute":
+            ids = {"route-table": query["RouteTableId"]}
+        elif action == "AssociateAddress":
+            instances = [machine.instance for machine in list(self.cloud.machines.values())]
+            ids["instance"] = next((it.id for it in instances if it.interface == ids["network-interface"]), None)
+        elif action == "DisassociateAddress":
+            addresses = self.cloud.ec2.describe_addresses()["Addresses"]
+            held = next((it for it in addresses if it.get("AssociationId") == query.get("AssociationId")), None)
+            if not held:
+                # EXEMPTION: A stale ID needs the action on any resource. Reason: How EC2 authorizes it is unknown.
+                granted = json.dumps(self.cloud.policies(role))
+                return f'"ec2:{action}"' in granted and f"ec2:{action}" not in self.denied_to_nodes
+            ids = {"elastic-ip": held["AllocationId"], "network-interface": held["NetworkInterfaceId"]}
+
+        arns = [f"arn:aws:ec2:{region}:{ACCOUNT}:{kind}/{name}" for kind, name in ids.items() if name]
+        return self.allows(role, f"ec2:{action}", arns, region)
 
     def is_agent_connected(self, machine: Machine) -> bool:
         """The lab has no agent. A running machine counts as connected if its role grants the agent's actions."""
@@ -132,6 +136,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         try:
             if self.path.startswith("/latest/"):
                 status, headers, content = self.metadata(machine.instance) if machine else (404, [], b"")
+            elif not machine and (intercept := self.server.intercept):
+                status, headers, content = intercept(self.query(body), partial(self.api, None, body))
             else:
                 status, headers, content = self.api(machine.instance if machine else None, body)
         except Exception as error:
@@ -176,6 +182,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
         value = mock.metadata(metadata.Request(self.client_address[0], self.command, self.path, b""))
         return 200 if value else 404, [("x-aws-ec2-metadata-token-ttl-seconds", "21600")], value or b""
 
+    def query(self, body: bytes) -> dict[str, str]:
+        is_form = "urlencoded" in self.headers.get("content-type", "")
+        return dict(urllib.parse.parse_qsl(body.decode())) if is_form else {}
+
     def api(self, caller: Instance | None, body: bytes) -> Response:
         gateway, cloud = self.server, self.server.cloud
         operation = self.headers.get("x-amz-target", "").rpartition(".")[2]
@@ -189,11 +199,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
             return gateway.session_manager(operation, json.loads(body))
         if operation == "GetServiceQuota":
             return 200, [], json.dumps({"Quota": {"Value": gateway.quotas[json.loads(body)["QuotaCode"]]}}).encode()
-        query = (
-            dict(urllib.parse.parse_qsl(body.decode())) if "urlencoded" in self.headers.get("content-type", "") else {}
+        query = self.query(body)
+        action, ec2 = (
+            query.get("Action", ""),
+            re.search("([^/]*)/ec2/aws4_request", self.headers["authorization"] or ""),
         )
-        action, is_ec2 = query.get("Action", ""), "/ec2/aws4_request" in self.headers.get("authorization", "")
-        if (caller and is_ec2 and not gateway.permits(caller.role or "", action, query)) or (
+        if (caller and ec2 and not gateway.permits(caller.role or "", action, query, ec2[1])) or (
             not caller and action in gateway.denied
         ):
             # As in AWS, the message identifies the account and the caller.
@@ -315,10 +326,6 @@ def is_over_limit(addresses: list[str], query: dict[str, str]) -> bool:
         and wanted not in addresses
         and wanted.rpartition(".")[0] == addresses[0].rpartition(".")[0]
     )
-
-
-def listed(value: str | list[str]) -> list[str]:
-    return [value] if isinstance(value, str) else value
 
 
 def error(status: int, code: str, message: str) -> Response:

@@ -10,8 +10,9 @@ from harness.containers import DEBIAN_12, DEBIAN_13, prepare_debian
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vipward"
-AWS_CLI_VERSION = "1.45.11"
-AWS_CLI = CACHE / f"awscli-{AWS_CLI_VERSION}"
+# By major version. PyPI has only the first, so the second is conda-forge's build.
+AWS_CLI_VERSIONS = {1: "1.45.11", 2: "2.36.47"}
+AWS_CLIS = {major: CACHE / f"awscli-{version}" for major, version in AWS_CLI_VERSIONS.items()}
 PACKAGES = "openssh-server sudo nginx-light nftables ethtool postfix"
 INSTALL = f"""
 printf '#!/bin/sh\\nexit 101\\n' > /usr/sbin/policy-rc.d && chmod 755 /usr/sbin/policy-rc.d
@@ -37,12 +38,20 @@ def run(*command: object, text: str | None = None) -> str:
     return done.stdout
 
 
-def install_aws_cli() -> None:
-    """For terraform/rollout."""
-    if not (AWS_CLI / "complete").exists():
-        run(sys.executable, "-m", "venv", "--clear", AWS_CLI)
-        run(AWS_CLI / "bin/pip", "install", "-q", f"awscli=={AWS_CLI_VERSION}")
-        (AWS_CLI / "complete").touch()
+def install_aws_clis() -> None:
+    first, second = AWS_CLIS[1], AWS_CLIS[2]
+    if not (first / "complete").exists():
+        run(sys.executable, "-m", "venv", "--clear", first)
+        run(first / "bin/pip", "install", "-q", f"awscli=={AWS_CLI_VERSIONS[1]}")
+        (first / "complete").touch()
+
+    if not (second / "complete").exists():
+        if not shutil.which("micromamba"):
+            raise RuntimeError("version 2 of the AWS CLI could not be installed: put micromamba in PATH")
+        shutil.rmtree(second, ignore_errors=True)
+        packages = [f"awscli={AWS_CLI_VERSIONS[2]}", "python=3.12"]
+        run("micromamba", "create", "-qy", "-p", second, "-c", "conda-forge", *packages)
+        (second / "complete").touch()
 
 
 def layer_of(suite: str) -> Path:

@@ -17,7 +17,7 @@ import network
 import provider
 from cloud import REGION, Cloud, client
 from gateway import ACCOUNT, Gateway
-from image import AWS_CLI, REPOSITORY, run
+from image import AWS_CLIS, REPOSITORY, run
 from machine import DEBIAN_13_IMAGE, ENVIRONMENT, GATEWAY, PORT
 from waiting import demand, wait_until
 
@@ -77,26 +77,28 @@ class Lab:
             "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_REGION": REGION, "AWS_ENDPOINT_URL": ENVIRONMENT["AWS_ENDPOINT_URL"],
             "AWS_ENDPOINT_URL_S3_CONTROL": f"http://s3-control.test:{PORT}", "TF_CLI_CONFIG_FILE": str(directory / "terraform.rc"),
         }  # fmt: skip
-        self.preload_aws_cli()
+        self.environment["PATH"] = self.path_with_aws_cli(1)
         self.cloud = Cloud(directory, logs)
         self.gateway = Gateway(self.cloud)
         threading.Thread(target=self.gateway.serve_forever, daemon=True).start()
         wait_until("LocalStack starts", lambda: b"\nReady." in (logs / "localstack.log").read_bytes(), within=300)
         self.count = 0
 
-    def preload_aws_cli(self) -> None:
-        python, script = str(AWS_CLI / "bin/python"), str(Path(__file__).with_name("aws_cli.py"))
-        socket, program = self.directory / "aws.sock", self.directory / "bin/aws"
-        with (self.logs / "aws-cli.log").open("wb") as log:
-            # It ends with the PID namespace.
-            command = [python, "-I", script, "serve", str(socket)]
-            subprocess.Popen(command, env=self.environment, stdout=log, stderr=log, start_new_session=True)
-        wait_until("the AWS CLI starts", socket.exists, within=300)
+    def path_with_aws_cli(self, version: int) -> str:
+        """A PATH in which `aws` has that major version. The first call preloads it. Only version 1 has concurrent callers."""
+        python, script = str(AWS_CLIS[version] / "bin/python"), str(Path(__file__).with_name("aws_cli.py"))
+        socket, program = self.directory / f"aws-{version}.sock", self.directory / f"aws-{version}/aws"
+        if not program.exists():
+            with (self.logs / f"aws-cli-{version}.log").open("wb") as log:
+                # It ends with the PID namespace.
+                command = [python, "-I", script, "serve" if version == 1 else "serve-in-turn", str(socket)]
+                subprocess.Popen(command, env=self.environment, stdout=log, stderr=log, start_new_session=True)
+            wait_until("the AWS CLI starts", socket.exists, within=300)
 
-        program.parent.mkdir()
-        program.write_text(f'#!/bin/sh\nexec {shlex.join([python, "-IS", script, "call", str(socket)])} "$@"\n')
-        program.chmod(0o755)
-        self.environment["PATH"] = f"{program.parent}:{os.environ['PATH']}"
+            program.parent.mkdir()
+            program.write_text(f'#!/bin/sh\nexec {shlex.join([python, "-IS", script, "call", str(socket)])} "$@"\n')
+            program.chmod(0o755)
+        return f"{program.parent}:{os.environ['PATH']}"
 
     def module(self) -> Path:
         """A copy of the module that a test may change."""

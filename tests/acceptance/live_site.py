@@ -18,6 +18,7 @@ from machine import Instance, Machine
 from waiting import demand, hold_for, wait_until
 
 GUIDE = (REPOSITORY / "docs/install.md").read_text(encoding="utf-8")
+UNINSTALL = (REPOSITORY / "docs/uninstall.md").read_text(encoding="utf-8")
 # The guide's values, for which the lab has its own.
 EXAMPLE_VIP, EXAMPLE_ALLOCATION = "203.0.113.1", "eipalloc-0abc"
 COMMANDS = ["init --start", "scp ", "bash prepare-aws.sh", "init --join --start", "vipward wait"]
@@ -53,7 +54,7 @@ def require_lines(expected, screen):
 
     def generalize(text):
         text = re.sub(r"\x1b\[[0-9;]*m", "", text)
-        return " ".join(re.sub(r"\b(i|vpc|sg|eipalloc|vipward)-[0-9a-f]+\b|\d[\d.:TZ-]*", "#", text).split())
+        return " ".join(re.sub(r"\b(i|vpc|sg|eni|eipalloc|vipward)-[0-9a-f]+\b|\d[\d.:TZ-]*", "#", text).split())
 
     for line in expected.splitlines():
         demand(line == "..." or generalize(line) in generalize(screen), f"the guide has {line!r}, but not:\n{screen}")
@@ -154,7 +155,8 @@ class Site:
         moves = []
 
         def record(changes, _):
-            if changes[-2:] == ["DisassociateAddress", "AssociateAddress"]:
+            # The first association is the rehearsal's. During the move, a node's calls can appear among the changes.
+            if changes.count("AssociateAddress") == 2:
                 moves.append(time.monotonic())
 
         return self.prepare_aws(answers=answers, on_change=record), moves[0]
@@ -162,13 +164,13 @@ class Site:
     def join(self):
         return self.type_in("lb-b", command("init --join --start"), {"press Enter": self.token})
 
-    def require_no_loss_except_in(self, swapped):
+    def require_no_loss_except_in(self, *swaps):
         lost = [
             sample
             for sample in self.client.samples(self.started)
-            if not sample.server and not swapped - SWAP_SECONDS < sample.sent < swapped + SWAP_SECONDS
+            if not sample.server and not any(abs(sample.sent - swapped) < SWAP_SECONDS for swapped in swaps)
         ]
-        demand(not lost, f"{len(lost)} requests failed outside the swap at {swapped}, first {lost[:3]}")
+        demand(not lost, f"{len(lost)} requests failed outside the swaps at {swaps}, first {lost[:3]}")
 
     def require_healthy(self):
         for name in ADDRESSES:
@@ -229,6 +231,7 @@ def a_live_site_becomes_a_pair_in_five_commands(lab):
             stopped = time.monotonic()
             site.type_in("lb-a", command("stop nginx"))
             wait_until("the failover", lambda: site.account.public_ips().get("10.0.2.20") == VIP)
+            wait_until("lb-b has EC2's response", lambda: "failover in progress" not in site.status("lb-b"))
             wait_until("service", lambda: site.client.steady_server(3) == "lb-b")
         refused = [sample for sample in site.client.samples(stopped) if not sample.server and not sample.is_cut]
         demand(not refused, f"stopping nginx has refused {refused[:3]}")
@@ -279,7 +282,58 @@ def a_wrong_allocation_id_is_detected_and_corrected(lab):
         demand(other in site.machines["lb-a"].container.read("etc/vipward/previous-1/vipward.toml"), "a file is lost")
 
 
+def uninstall(site):
+    """Follows docs/uninstall.md while lb-b is the master. Returns the time at which the VIP moved."""
+    first_part = UNINSTALL.partition("\n## Other VIPs")[0]
+    lines = "".join(re.findall(r"```sh\n(.*?)```", first_part, re.S)).splitlines()
+    write, stop, undo, remove = (line.partition("# on ")[0].strip() for line in lines)
+
+    site.type_in("lb-a", write)
+    script = site.workstation / "prepare-aws.sh"
+    script.write_text(site.machines["lb-a"].container.read("srv/prepare-aws.sh"))
+    for name in ADDRESSES:
+        site.type_in(name, stop)
+
+    moves = []
+    output, changes = site.account.run_script(
+        script, *undo.split()[2:], answers="y\n", on_change=lambda *_: moves.append(time.monotonic())
+    )
+    demand(changes == ["DisassociateAddress", "AssociateAddress"], f"--undo has called {changes}")
+    require_lines(re.findall(r"```text\n(.*?)```", first_part, re.S)[0], output)
+
+    for name in ADDRESSES:
+        site.type_in(name, remove, {"[Y/n]": ""})
+    site.account.run_commands("\n".join(re.findall("^  aws .*", output.partition("has not run them")[2], re.M)))
+    return moves[-1]
+
+
+def a_live_site_survives_installing_failing_over_and_uninstalling(lab):
+    with live_site(lab) as site:
+        site.initialize()
+        _, swapped = site.swap("y\ny\n")
+        site.join()
+        site.require_healthy()
+
+        # The master's daemon crashes, and systemd restarts it.
+        site.type_in("lb-a", "sudo systemctl kill --signal KILL vipward")
+        wait_until("the failover", lambda: site.account.public_ips().get("10.0.2.20") == VIP)
+        site.require_healthy()
+
+        returned = uninstall(site)
+        wait_until("lb-a serves", lambda: site.client.steady_server(3) == "lb-a")
+        site.require_no_loss_except_in(swapped, returned)
+
+        site.machines["lb-b"].stop(orderly=False)
+        site.machines["lb-a"].stop(orderly=True)
+        site.machines["lb-a"].start()
+        site.machines["lb-a"].container.wait_booted()
+        wait_until("lb-a serves after the reboot", lambda: site.client.steady_server(3) == "lb-a")
+        addresses = site.machines["lb-a"].container.inside("ip", "address")
+        demand("10.0.1.20" not in addresses, f"the site may still depend on vipward's address:\n{addresses}")
+
+
 ALL = [
+    a_live_site_survives_installing_failing_over_and_uninstalling,
     a_live_site_becomes_a_pair_in_five_commands,
     a_node_may_join_before_the_script_has_run,
     a_wrong_allocation_id_is_detected_and_corrected,

@@ -11,6 +11,7 @@ import aws_script  # noqa: E402
 import live_site  # noqa: E402
 import rollouts  # noqa: E402
 import scenarios  # noqa: E402
+import swap_faults  # noqa: E402
 import three_pages  # noqa: E402
 from cloud import client  # noqa: E402
 from lab import TARGET, Lab  # noqa: E402
@@ -38,7 +39,7 @@ def main() -> int:
     share, arguments = int(sys.argv[1]), sys.argv[2:]
     known = {
         test.__name__: test
-        for tests in (*scenarios.FULL, rollouts.ALL, aws_script.ALL, live_site.ALL, three_pages.ALL)
+        for tests in (*scenarios.FULL, rollouts.ALL, aws_script.ALL, live_site.ALL, three_pages.ALL, swap_faults.ALL)
         for test in tests
     }
     suites = {
@@ -46,10 +47,16 @@ def main() -> int:
         "--full": scenarios.FULL,
         "--rollout": [rollouts.ALL],
         "--live-site": [live_site.ALL + three_pages.ALL + aws_script.RELEASE],
+        "--swap": [swap_faults.ALL],
     }
     suite = suites.get(" ".join(arguments))
     if not suite and not set(arguments) <= set(known):
-        print("Arguments: --full, --rollout, --live-site, --prepare, or any of", *known, sep="\n  ", file=sys.stderr)
+        print(
+            "Arguments: --full, --rollout, --live-site, --swap, --prepare, or any of",
+            *known,
+            sep="\n  ",
+            file=sys.stderr,
+        )
         return 2
     tests = suite[share] if suite else [known[name] for name in arguments[share::2]]
     logs = TARGET / f"test-logs/acceptance-{share}"

@@ -8,6 +8,8 @@ from gateway import ACCOUNT, QUOTAS
 from lab import Lab, Run
 from waiting import demand
 
+KEPT = "an Elastic IP on the secondary address leaves the automatic public IP"
+
 
 def require_anonymous(run: Run) -> None:
     for name in ("report.json", "report.md"):
@@ -208,7 +210,29 @@ def the_self_healing_steps_pass(lab: Lab) -> None:
 
 def the_examples_pass(lab: Lab) -> None:
     names = listed_steps(lab)
-    run_steps(lab, set(names[names.index("example-minimal") :]))
+    run_steps(lab, set(names[names.index("example-minimal") : names.index("swap")]))
+
+
+def the_swap_step_fails_if_ec2_ignores_the_move(lab: Lab) -> None:
+    def ignore_moves(query, perform):
+        if query.get("Action") == "AssociateAddress" and query["AllocationId"] in lab.cloud.bound:
+            return 200, [], b"<AssociateAddressResponse/>"
+        return perform()
+
+    lab.gateway.shows_bindings = True
+    try:
+        with lab.shared_provider():
+            run = lab.start("--yes", "--steps", "swap")
+            run.expect(0)
+            observed = run.steps("passed")["swap"]["observed"]
+            demand(observed.pop(KEPT) is True and len(observed) == 2, f"the step has observed {observed}")
+
+            lab.gateway.intercept = ignore_moves
+            run = lab.start("--yes", "--steps", "swap", "--timeout", "20")
+            run.expect(1)
+            demand("the Elastic IP to be on" in run.steps("failed")["swap"]["reason"], run.output())
+    finally:
+        lab.gateway.shows_bindings, lab.gateway.intercept = False, None
 
 
 # Several labs run side by side, because most of the time is spent in Terraform's fixed delays.
@@ -221,6 +245,7 @@ FULL = (
     [the_steps_in_one_subnet_pass, the_self_healing_steps_pass, the_examples_pass, *SHORT[1]],
     [
         the_ipv6_steps_pass,
+        the_swap_step_fails_if_ec2_ignores_the_move,
         the_clean_up_resumes_after_a_kill,
         a_missing_permission_of_the_user_fails,
         a_permission_missing_from_the_module_fails,

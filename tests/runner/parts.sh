@@ -490,7 +490,11 @@ acceptance() {
 
 part_acceptance() { acceptance; }
 
-part_acceptance-aws-script() { acceptance the_script_prepares_a_live_site; }
+part_acceptance-aws-script() {
+    acceptance the_script_prepares_a_live_site the_script_reverses_a_swap_that_an_allow_list_breaks
+}
+
+part_acceptance-swap() { acceptance --swap; }
 
 part_acceptance-live-site() {
     prepared tests/arbiter/run || return 0

@@ -1,10 +1,11 @@
 """What a step is, and what it works with."""
 
-from collections.abc import Callable
+import contextlib
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from .aws import Aws
+from .aws import TAG, Aws
 from .cluster import Cluster
 from .ssh import Ssh
 from .terraform import Stack
@@ -55,6 +56,24 @@ class Context:
             self.ssh = Ssh(self.workspace, self.outputs["probe"]["public_ip"])
         if self.layout:
             self.cluster = Cluster(self.aws, self.ssh, self.outputs["cluster"], self.settings.timeout)
+
+    def tags(self, kind: str) -> list[dict[str, Any]]:
+        """The `TagSpecifications` with which the clean-up finds a step's own resource."""
+        return [{"ResourceType": kind, "Tags": [{"Key": TAG, "Value": self.identity.run}]}]
+
+    @contextlib.contextmanager
+    def elastic_ip(self) -> Iterator[dict[str, str]]:
+        """Allocates an Elastic IP for one step."""
+        ec2 = self.aws["ec2"]
+        address = ec2.allocate_address(Domain="vpc", TagSpecifications=self.tags("elastic-ip"))
+        try:
+            yield address
+        finally:
+            # A move may have changed the association's ID.
+            (found,) = ec2.describe_addresses(AllocationIds=[address["AllocationId"]])["Addresses"]
+            if found.get("AssociationId"):
+                ec2.disassociate_address(AssociationId=found["AssociationId"])
+            ec2.release_address(AllocationId=address["AllocationId"])
 
     def close(self) -> None:
         if hasattr(self, "ssh"):

@@ -17,6 +17,7 @@ from . import (
     rollout,
     seamless,
     soak,
+    swap,
     switchovers,
 )
 
@@ -153,6 +154,14 @@ STEPS = (
     Step("example-minimal", None, examples.minimal, EXAMPLE, 10),
     Step("example-active-active", None, examples.active_active, EXAMPLE, 7, elastic_ips=5),
     Step("example-arbiter", None, examples.arbiter, EXAMPLE, 7),
+    Step(
+        "swap",
+        None,
+        swap.run,
+        "An Elastic IP moves within one interface; records whether an automatic public IP stays beside it",
+        4,
+        elastic_ips=1,
+    ),
 )
 
 # Listed in every report, so that nobody takes them for tested.

@@ -4,7 +4,6 @@ import contextlib
 from collections.abc import Iterator
 
 from .. import published
-from ..aws import TAG
 from ..context import Context
 from ..outcome import require, wait_for
 from ..traffic import fetch, measure
@@ -45,19 +44,12 @@ def wait_served(context: Context, vip: str, node: str) -> None:
 
 @contextlib.contextmanager
 def elastic_ip_on(context: Context, private_ip: str) -> Iterator[str]:
-    """Associates a new Elastic IP with the master's secondary address. With the run's tag, the clean-up finds it too."""
-    ec2, (master, _) = context.aws["ec2"], context.cluster.wait_healthy()
-    tags = [{"ResourceType": "elastic-ip", "Tags": [{"Key": TAG, "Value": context.identity.run}]}]
-    address = ec2.allocate_address(Domain="vpc", TagSpecifications=tags)
-    allocation = address["AllocationId"]
-
-    try:
-        interface = context.cluster.nodes[master]["interface_id"]
-        ec2.associate_address(AllocationId=allocation, NetworkInterfaceId=interface, PrivateIpAddress=private_ip)
+    """Associates a new Elastic IP with the master's secondary address."""
+    master, _ = context.cluster.wait_healthy()
+    with context.elastic_ip() as address:
+        context.aws["ec2"].associate_address(
+            AllocationId=address["AllocationId"],
+            NetworkInterfaceId=context.cluster.nodes[master]["interface_id"],
+            PrivateIpAddress=private_ip,
+        )
         yield address["PublicIp"]
-    finally:
-        # A move may have changed the association's ID.
-        (found,) = ec2.describe_addresses(AllocationIds=[allocation])["Addresses"]
-        if found.get("AssociationId"):
-            ec2.disassociate_address(AssociationId=found["AssociationId"])
-        ec2.release_address(AllocationId=allocation)
