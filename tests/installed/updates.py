@@ -1,4 +1,4 @@
-"""The machine image of tests/installed/upkeep.py, with local apt repositories of newer packages.
+"""The machine image of upkeep.py and month.py, with local apt repositories of newer packages.
 
 A mirror offers no stable pair of versions, so each update is Debian's own package, repacked with a higher version.
 """
@@ -12,10 +12,10 @@ from harness.catalogue import image
 from harness.commands import run
 from harness.containers import DEBIAN_ROOT, Container
 
-PACKAGES = "nginx-light nftables sudo logrotate needrestart certbot pebble"
+PACKAGES = "nginx-light nftables sudo logrotate needrestart certbot python3-certbot-nginx pebble"
 NGINX = ["nginx", "nginx-common", "nginx-light"]
 # The packages of each update. Its name is appended to their versions.
-UPDATES = {"fix1": NGINX, "fix2": NGINX, "fix3": NGINX, "library": ["libc6"]}
+UPDATES = {"fix1": NGINX, "fix2": NGINX, "fix3": NGINX, "library": ["libc6"], "vipward": ["vipward"]}
 # Debian has delivered a security fix in this file. Each update of nginx writes its name there.
 PATCHED_FILE = "etc/nginx/proxy_params"
 
@@ -46,7 +46,8 @@ def build_image(directory: Path) -> str:
 def repack(layer: Container, package: str, unpacked: Path, repository: Path) -> str:
     """Adds a newer version of an installed package to the repository, and returns its entry for the index."""
     version = layer.chroot("dpkg-query", "--show", "--showformat=${Version}", package)
-    (original,) = (DEBIAN_ROOT / "var/cache/apt/archives").glob(f"{package}_{version}_*.deb")
+    downloads = (DEBIAN_ROOT / "var/cache/apt/archives").glob(f"{package}_{version}_*.deb")
+    (original,) = [find_package()] if package == "vipward" else downloads
     run("dpkg-deb", "--raw-extract", original, unpacked)
 
     control = unpacked / "DEBIAN/control"

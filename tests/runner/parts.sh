@@ -429,6 +429,11 @@ part_installed-drills() {
     count tests/installed/drills.py active-active
 }
 
+part_installed-month() {
+    prepared package/test || return 0
+    count tests/installed/month.py
+}
+
 part_installed-advice() {
     prepared package/test || return 0
     count tests/installed/advice.py

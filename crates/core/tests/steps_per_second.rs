@@ -109,6 +109,7 @@ fn steps_per_second() {
                     | Output::Prepare { .. }
                     | Output::RunChecks
                     | Output::UpdateBridge
+                    | Output::Notify(_)
                     | Output::Permit { .. }
                     | Output::Compare { .. }
                     | Output::Pull { .. }

@@ -77,10 +77,13 @@ impl Patterns {
         Self { links, ..self }
     }
 
-    /// Whether the patterns select this path. Files staged by a pull never match.
+    /// Whether the patterns select this path. Files staged by a pull never match, nor does certbot's lock.
     #[must_use]
     pub fn matches(&self, path: &Path) -> bool {
-        self.wanted.is_match(path) && !self.excludes(path) && !is_staged(path)
+        self.wanted.is_match(path)
+            && !self.excludes(path)
+            && !is_staged(path)
+            && !path.ends_with(CERTBOT_LOCK)
     }
 
     /// Whether a pattern without `!` matches this path, even if it is excluded.
@@ -134,6 +137,9 @@ impl Patterns {
         !exempt.may_hold(directory) && directory.ancestors().any(|path| self.pruned.is_match(path))
     }
 }
+
+/// The file, readable only by root, that certbot keeps in nginx's directory while it runs.
+const CERTBOT_LOCK: &str = ".certbot.lock";
 
 /// Whether the path is in a pull's staging directory.
 fn is_staged(path: &Path) -> bool {
@@ -283,7 +289,7 @@ mod tests {
 
     #[test]
     fn patterns_select_the_expected_paths() {
-        let rows: [(&[&str], &str, bool); 16] = [
+        let rows: [(&[&str], &str, bool); 17] = [
             (&["/etc/nginx/**/*"], "/etc/nginx/nginx.conf", true),
             (&["/etc/nginx/**/*"], "/etc/nginx/conf.d/deep/a.conf", true),
             (&["/etc/nginx/**/*"], "/etc/nginx-old/nginx.conf", false),
@@ -291,6 +297,7 @@ mod tests {
             (&["/etc/nginx/*.conf"], "/etc/nginx/nginx.conf", true),
             (&["/etc/nginx/*.conf"], "/etc/nginx/conf.d/a.conf", false),
             (&["/etc/nginx/*"], "/etc/nginx/.hidden", true),
+            (&["/etc/nginx/**/*"], "/etc/nginx/.certbot.lock", false),
             (&["/etc/{nginx,haproxy}/*.{conf,cfg}"], "/etc/haproxy/haproxy.cfg", true),
             (&["/etc/{nginx/conf.d,haproxy}/*"], "/etc/nginx/conf.d/a", true),
             (&["/etc/nginx/site-[0-9].conf"], "/etc/nginx/site-7.conf", true),

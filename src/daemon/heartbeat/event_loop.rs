@@ -289,6 +289,13 @@ impl EventLoop {
                     tracing::error!(hook = point.as_str(), "dropped: too many hooks are waiting");
                 }
             }
+            Output::Notify(alarm) => {
+                #[allow(clippy::disallowed_methods)] // Shown in the notification, never compared.
+                let at = SystemTime::now();
+                if self.outputs.queues.alarms.try_send((at, alarm)).is_err() {
+                    tracing::error!("a notification was dropped: too many alarms are waiting");
+                }
+            }
             Output::Compare { with } => {
                 self.to_consistency(consistency::ConsistencyCommand::Compare { with })
             }

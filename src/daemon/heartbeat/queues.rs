@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::SystemTime;
 
 use tokio::sync::{Notify, mpsc, watch};
-use vipward_core::{ArbiterCall, Fact, GroupId, Hook, Pace, PersistentState, Urgency};
+use vipward_core::{
+    AlarmNotification, ArbiterCall, Fact, GroupId, Hook, Pace, PersistentState, Urgency,
+};
 use vipward_host::{consistency, kernel};
 
 use super::event_loop::TimedEvent;
@@ -17,6 +20,7 @@ const ARBITER_CALL_CAPACITY: usize = 64;
 /// There is one switchover at a time.
 const DRAIN_CAPACITY: usize = 4;
 const HOOK_CAPACITY: usize = 256;
+const ALARM_CAPACITY: usize = 4096;
 /// The core requests one comparison and one repair at a time.
 const CONSISTENCY_CAPACITY: usize = 8;
 const EVENT_CAPACITY: usize = 4096;
@@ -33,6 +37,7 @@ pub(crate) struct OutputSenders {
     pub(crate) disputed_facts: watch::Sender<BTreeMap<Fact, Urgency>>,
     pub(crate) run_checks: watch::Sender<()>,
     pub(crate) hooks: mpsc::Sender<Hook>,
+    pub(crate) alarms: mpsc::Sender<(SystemTime, AlarmNotification)>,
     pub(crate) consistency: mpsc::Sender<consistency::ConsistencyCommand>,
     pub(crate) persist: watch::Sender<Option<PersistentState>>,
     pub(crate) events: mpsc::Sender<TimedEvent>,
@@ -51,6 +56,7 @@ pub(crate) struct OutputReceivers {
     pub(crate) disputed_facts: watch::Receiver<BTreeMap<Fact, Urgency>>,
     pub(crate) run_checks: watch::Sender<()>,
     pub(crate) hooks: mpsc::Receiver<Hook>,
+    pub(crate) alarms: mpsc::Receiver<(SystemTime, AlarmNotification)>,
     pub(crate) consistency: mpsc::Receiver<consistency::ConsistencyCommand>,
     pub(crate) persist: watch::Receiver<Option<PersistentState>>,
     pub(crate) events: mpsc::Receiver<TimedEvent>,
@@ -62,6 +68,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
     let (arbiter, arbiter_rx) = mpsc::channel(ARBITER_CALL_CAPACITY);
     let (seamless, seamless_rx) = mpsc::channel(DRAIN_CAPACITY);
     let (hooks, hooks_rx) = mpsc::channel(HOOK_CAPACITY);
+    let (alarms, alarms_rx) = mpsc::channel(ALARM_CAPACITY);
     let (consistency, consistency_rx) = mpsc::channel(CONSISTENCY_CAPACITY);
     let (events, events_rx) = mpsc::channel(EVENT_CAPACITY);
 
@@ -75,6 +82,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
         pace: watch::Sender::default(),
         disputed_facts: watch::Sender::default(),
         hooks,
+        alarms,
         consistency,
         persist: watch::Sender::default(),
         events,
@@ -91,6 +99,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
         pace: senders.pace.subscribe(),
         disputed_facts: senders.disputed_facts.subscribe(),
         hooks: hooks_rx,
+        alarms: alarms_rx,
         consistency: consistency_rx,
         persist: senders.persist.subscribe(),
         events: events_rx,

@@ -104,7 +104,7 @@ impl Subsystems {
             unfinished_sync,
         );
 
-        let (notifications, event_feed) = Notifications::spawn(daemon);
+        let (notifications, event_feed) = Notifications::spawn(daemon, outputs.alarms);
         let observer = Arc::new(HookObserver {
             names: names.subscribe(),
             journal: journal.clone(),

@@ -115,6 +115,8 @@ pub(crate) struct Address {
     denied: bool,
     /// The VIP's owner as the cloud last reported it. Unlike `observed`, it survives calls with an unknown outcome.
     last_holder: Option<Holder>,
+    /// Whether `last_holder` is only what the peers report, because this daemon has not learned of any owner itself.
+    is_holder_relayed: bool,
     /// Whether the rate limiter has already been charged for the claim call that follows a release call.
     prepaid: bool,
     /// When the last claim or release call ended. Cloud API reads that began earlier are ignored.
@@ -572,6 +574,7 @@ impl Address {
             busy_since: None,
             denied: false,
             last_holder: None,
+            is_holder_relayed: true,
             prepaid: false,
             changed_at: Timestamp::default(),
             before: VecDeque::new(),
@@ -591,6 +594,10 @@ impl Address {
     /// Whether this is a layer 2 VIP, which involves no cloud.
     fn is_announced(&self) -> bool {
         self.kind == AddressKind::Announced
+    }
+
+    fn set_last_holder(&mut self, holder: Option<Holder>) {
+        (self.last_holder, self.is_holder_relayed) = (holder, false);
     }
 
     fn remember(&mut self, id: Option<AssociationId>) {

@@ -8,18 +8,21 @@ use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::alarm::{AlarmName, Severity};
 
 impl Shared {
-    /// Whether a running drill explains the alarm, and is not meant to test the alerts.
+    /// Whether a drill is running that is not meant to test the alerts.
     #[fault(DrillPages = false)]
+    pub(crate) fn is_in_quiet_drill(&self) -> bool {
+        self.drill.is_some_and(|(drill, _)| !self.config.alerting_drills.contains(&drill.kind))
+    }
+
+    /// Whether such a drill explains the alarm.
     pub(crate) fn is_expected_in_drill(&self, name: AlarmName) -> bool {
-        self.drill.is_some_and(|(drill, _)| {
-            drill.kind.expects_alarm(name.as_str())
-                && !self.config.alerting_drills.contains(&drill.kind)
-        })
+        self.is_in_quiet_drill()
+            && self.drill.is_some_and(|(drill, _)| drill.kind.expects_alarm(name.as_str()))
     }
 
     /// Whether the alarm must wait for the end of the drill. A lasting outage of the clients never waits.
     pub(super) fn withholds(&self, name: AlarmName) -> bool {
-        let is_outage = matches!(name, AlarmName::NotServing(_) | AlarmName::VipUnreachable(_));
+        let is_outage = name.unserved_group().is_some();
         name.severity() == Severity::Page && !is_outage && self.is_expected_in_drill(name)
     }
 }

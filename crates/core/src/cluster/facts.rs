@@ -92,6 +92,11 @@ impl Facts {
         shared_at.is_some_and(|at| now.since(at) < RECOVERY_PERIOD)
     }
 
+    /// Whether the fact is the pool that the site's GET uses.
+    pub(crate) fn is_main(&self, fact: &Fact) -> bool {
+        self.tests.get(fact).is_some_and(|tests| tests.scope.is_main)
+    }
+
     pub(crate) fn is_failing(&self, fact: &Fact) -> bool {
         self.failing.contains(fact)
     }

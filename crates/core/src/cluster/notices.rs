@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use vipward_faults::fault;
+
 use crate::cluster::shared::Shared;
 use crate::protocol::input::{Notice, NoticeKind};
 use crate::protocol::types::{NodeId, Timestamp};
@@ -10,6 +12,8 @@ use crate::protocol::types::{NodeId, Timestamp};
 const RESTART_LEAD_TIME: Duration = Duration::from_secs(15 * 60);
 /// A machine that the cloud will interrupt within this time gives up its groups regardless of `moves_per_hour` and drift.
 const URGENT_NOTICE_THRESHOLD: Duration = Duration::from_secs(15 * 60);
+/// A machine that the cloud will interrupt within this time puts its groups at risk.
+pub(crate) const NOTICE_RISK_THRESHOLD: Duration = Duration::from_secs(3600);
 /// How much longer than this machine a peer must be expected to stay up to justify a switchover to it.
 const MIN_LIFETIME_GAIN: Duration = Duration::from_secs(3600);
 /// A scheduled cloud event that is further in the future than this, or has no date, counts as this far away.
@@ -27,6 +31,24 @@ impl Notice {
 }
 
 impl Shared {
+    /// Returns whether a notice is new and requires a switchover.
+    pub(crate) fn replace_notices(&mut self, notices: Vec<Notice>) -> bool {
+        let earlier = std::mem::replace(&mut self.notices, notices);
+        let is_known = |notice: &Notice| earlier.iter().any(|known| known.what == notice.what);
+        self.notices.iter().any(|notice| notice.moves_at().is_some() && !is_known(notice))
+    }
+
+    /// Whether the cloud will soon stop the machine of this node or of a peer, without starting it again.
+    #[fault(TerminatingStandbyIsOk = false)]
+    pub(crate) fn is_terminating(&self, node: NodeId) -> bool {
+        if node != self.config.me {
+            return self.live_beat(node).is_some_and(|beat| beat.is_terminating);
+        }
+        self.notices.iter().any(|notice| {
+            notice.kind == NoticeKind::Ends && notice.at.left(self.now) <= NOTICE_RISK_THRESHOLD
+        })
+    }
+
     /// The time until the cloud stops or restarts this machine; `None` if no such event is announced.
     pub(crate) fn leaves_in(&self) -> Option<Duration> {
         let within = |notice: &Notice| match notice.kind {

@@ -165,13 +165,32 @@ impl Group {
     /// (rule: first claim).
     fn is_unused_beside_others(&self, shared: &Shared, id: AddressId) -> bool {
         let is_unused = |id| shared.is_unserved_addition((self.id, id));
-        let has_clients = |other| !is_unused(other) && !self.ownership.claim_fails(other);
+        let has_clients = |other| !is_unused(other) && !self.claim_fails(shared, other);
         is_unused(id) && self.ownership.in_service().any(has_clients)
+    }
+
+    /// The node on which every reachable peer that can have the group last saw its VIPs (rule: last known owner).
+    fn owner_seen_by_peers(&self, shared: &Shared) -> Option<NodeId> {
+        let peers = self.standbys(shared, Some(shared.config.me));
+        let mut owners = peers
+            .filter(|peer| shared.live_beat(*peer).is_some())
+            .map(|peer| shared.vip_report(peer, self.id)?.last_owner);
+
+        let first = owners.next()??;
+        owners.all(|owner| owner == Some(first)).then_some(first)
+    }
+
+    #[fault(FailedReadsMoveOwner: is_here = false)]
+    fn claim_fails(&self, shared: &Shared, id: AddressId) -> bool {
+        let me = shared.config.me;
+        let is_here =
+            self.ownership.was_last_seen_at(me) && self.owner_seen_by_peers(shared) == Some(me);
+        self.ownership.claim_fails(id, is_here)
     }
 
     fn problem(&self, shared: &Shared, id: AddressId) -> Option<Problem> {
         let claim_fails = || {
-            let fails = self.ownership.claim_fails(id)
+            let fails = self.claim_fails(shared, id)
                 || self.ownership.reads_fail(id) && self.is_disputed(shared);
             fails && !self.is_unused_beside_others(shared, id)
         };
@@ -260,6 +279,8 @@ impl Group {
     /// Updates which VIPs this node can serve, and marks it as unhealthy if it must leave the group to a peer.
     pub(crate) fn update_ability(&mut self, cx: &mut Cx<'_>) {
         let shared = &*cx.shared;
+        self.ownership.adopt_owner(self.owner_seen_by_peers(shared));
+
         let is_over = |it: &FailedAttempt| {
             it.retry_at <= shared.now
                 && self.may_retry(shared, it)
@@ -425,6 +446,7 @@ impl Group {
             routed: self.ability.is_routed,
             has_lost_link: self.ability.has_lost_link,
             disputes: self.ownership.disputes_claim(),
+            last_owner: self.ownership.last_owner(),
             route_target: self.ownership.route_target.clone(),
             lvs: self.ability.lvs,
         }

@@ -147,20 +147,6 @@ impl Group {
         peers.any(|peer| self.comparison_of(shared, peer).checks.iter().any(has_error))
     }
 
-    /// Whether this node fails with a status that may be deliberate, while a peer passes.
-    #[fault(DeliberateErrorIsSilent = false)]
-    pub(crate) fn refuses_clients_alone(&self, shared: &Shared) -> bool {
-        let me = shared.config.me;
-        let is_refusing = |(_, check): (_, &Check)| {
-            check.state == CheckState::Failing && check.runs.is_unavailable
-        };
-
-        self.comparative_checks(shared).any(is_refusing)
-            && self
-                .standbys(shared, Some(me))
-                .any(|peer| self.check_last_passed_only_on(shared, peer, me).is_some())
-    }
-
     /// The runs of `peer` that contradict the failure of `check`. Only a 2xx or 3xx contradicts an accepted 4xx.
     #[fault(RandomNotFoundMoves: needs_success = false)]
     fn better_runs(

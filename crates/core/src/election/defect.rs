@@ -32,6 +32,8 @@ pub(crate) enum Defect {
     Link,
     /// A weighted check is not passing, even if it only reports.
     WeightedCheck,
+    /// The cloud will stop the machine within an hour. This counts whether or not it will also stop the other node.
+    Termination,
 }
 
 /// A phrase that follows the standby's name.
@@ -54,6 +56,7 @@ impl fmt::Display for Defect {
                 write!(formatter, "accepts no connections to port {port}, which is open on a peer")
             }
             Self::WeightedCheck => formatter.write_str("is not passing a weighted check"),
+            Self::Termination => formatter.write_str("will be stopped by the cloud within an hour"),
             Self::Link => formatter.write_str("reaches no peer through the VIP's interface"),
         }
     }
@@ -67,7 +70,30 @@ impl Group {
         master: NodeId,
     ) -> Option<Defect> {
         let certificate = || self.certificate_defect(shared, standby, master);
-        self.defect_in_service(shared, standby, master).or_else(certificate)
+        let termination = || shared.is_terminating(standby).then_some(Defect::Termination);
+        self.defect_in_service(shared, standby, master).or_else(certificate).or_else(termination)
+    }
+
+    /// Whether `standby` is worse than `master` in more than a certificate, a port or a pool that the site's GET does not
+    /// use. A comparative check without a result is no evidence of that.
+    pub(crate) fn fails_whole_site(
+        &self,
+        shared: &Shared,
+        standby: NodeId,
+        master: NodeId,
+    ) -> bool {
+        let (of_standby, of_master) =
+            (self.comparison_of(shared, standby), self.comparison_of(shared, master));
+        let passes_on_master = |check: &CheckReport| {
+            of_master.checks.iter().any(|report| report.name == check.name && report.is_passing)
+        };
+        let mut lost =
+            of_standby.lost_facts.into_iter().chain(of_standby.diverted_pool.map(Fact::Pool));
+
+        shared.failing_weight(self.id, standby) > shared.failing_weight(self.id, master)
+            || self.has_lost_link(shared, standby) && !self.has_lost_link(shared, master)
+            || of_standby.checks.iter().any(|check| check.is_failing && passes_on_master(check))
+            || lost.any(|fact| shared.facts.is_main(&fact) && !of_master.lost_facts.contains(&fact))
     }
 
     /// A defect that also concerns clients without TLS.
@@ -130,7 +156,9 @@ impl Group {
         node: NodeId,
         other: NodeId,
     ) -> Option<Defect> {
-        let defect = self.defect(shared, node, other).filter(|defect| *defect != Defect::Link);
+        let defect = self
+            .defect(shared, node, other)
+            .filter(|defect| !matches!(defect, Defect::Link | Defect::Termination));
         defect.or_else(|| self.symptom_of_change(shared, node, other))
     }
 

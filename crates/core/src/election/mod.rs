@@ -10,6 +10,7 @@ pub(crate) mod damping;
 pub(crate) mod defect;
 pub(crate) mod departure;
 pub(crate) mod eligibility;
+pub(crate) mod evacuation;
 pub(crate) mod graceful_restart;
 pub(crate) mod group;
 pub(crate) mod handover;

@@ -5,11 +5,16 @@
 //! until the master has finished claiming the VIPs. The delay restarts if no heartbeat arrives from the target for more
 //! than two heartbeat intervals.
 //!
+//! There is no failback during the pause after a comparative move, because that pause would keep the group on its new
+//! master if the errors returned (rule: comparative check).
+//!
 //! With an arbiter, the master also waits until neither node is in its voting delay. The election would otherwise need
 //! the storage, and the group would have no master until the storage had responded.
 //!
 //! With LVS, the master waits up to ten minutes longer if the move would break connections. Connections would break
 //! while the target has not synchronized the connection table, or lacks the required settings.
+
+use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
@@ -40,10 +45,13 @@ impl Group {
     }
 
     /// With `preempt`: the higher-priority standby to which this master should return the group.
+    #[fault(FailbackIgnoresPause: is_paused = false)]
     pub(crate) fn failback_target(&self, shared: &Shared) -> Option<NodeId> {
         let preempts = shared.config.group(self.id).is_some_and(|it| it.preempt);
+        let is_paused = !self.comparison.pause_left(shared.now).is_zero();
         // A move because of a failing check is a failover, to which flap damping applies.
         if !preempts
+            || is_paused
             || !matches!(self.role, Role::Master(_))
             || self.weighted_successor(shared).is_some()
         {

@@ -1,26 +1,20 @@
-//! Cluster-level alarms: whether clients are served, a standby is available and peers are reachable. Evaluated with
-//! each round of heartbeats.
-//!
-//! Failing claims raise `claim-failing`. If the API is unreachable, `not-serving` is raised instead. The master must
-//! look up the VIP's owner before it retries, so it never reaches three failed claims.
-//!
-//! `no-standby` is raised after two leases, but never in a group with one load balancer. `not-serving` has the same
-//! delay if a fatal or built-in check fails on the node that has the VIP.
+//! The alarms about quorum, peers, links, cloud notices and LVS. They are evaluated with each round of heartbeats.
 
 use std::time::Duration;
 
 use super::{Node, text};
 use crate::cluster::lvs::LVS_SYNC_TIMEOUT;
+use crate::cluster::notices::NOTICE_RISK_THRESHOLD;
 use crate::cluster::shared::Cx;
-use crate::election::group::{Group, Role};
+use crate::election::evacuation::EvacuationState;
+use crate::election::group::Group;
 use crate::protocol::alarm::{AlarmName, Severity};
 use crate::protocol::arbiter::WriteBudget;
 use crate::protocol::input::{ClockSkew, Mismatch};
 use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Output;
 use crate::protocol::status::LvsSyncProgress;
-use crate::protocol::types::{GroupId, Holder, NodeId, Timestamp};
-use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk};
+use crate::protocol::types::{GroupId, NodeId, Timestamp};
 
 /// How many leases a link may be down, while another works, before an alarm is raised.
 const LINK_DOWN_ALARM_LEASES: u32 = 5;
@@ -29,20 +23,6 @@ const LINK_DOWN_ALARM_LEASES: u32 = 5;
 /// synchronization lag caused by connection churn.
 const LVS_ALARM_DELAY: Duration = Duration::from_secs(10);
 
-/// The `instance-event` alarm pages if the cloud takes this machine away within this time and no node can take over.
-const NOTICE_PAGE_THRESHOLD: Duration = Duration::from_secs(3600);
-
-/// How long a group may be down for any reason before `not-serving` is raised. It exceeds a normal failover.
-const OUTAGE_ALARM_DELAY: Duration = Duration::from_secs(15);
-
-/// The messages for a group's `not-serving` and `no-standby` alarms, where they apply.
-#[derive(Default)]
-struct ServiceProblems {
-    /// The message of `not-serving`, and how long the outage must last before the alarm is raised.
-    not_serving: Option<(String, Duration)>,
-    no_standby: Option<(String, Severity)>,
-}
-
 impl Node {
     /// Whether this node started so recently that its peers may not have been reached yet.
     pub(super) fn is_new(&self, now: Timestamp) -> bool {
@@ -50,14 +30,14 @@ impl Node {
     }
 
     /// Whether this node knows enough about the cluster to page for its quorum or its service.
-    fn may_page(&self, now: Timestamp) -> bool {
+    pub(super) fn may_page(&self, now: Timestamp) -> bool {
         !self.is_new(now) && !self.shared.awaits_addition()
     }
 
     /// Updates the alarms about unreachable voters, and about groups without an eligible candidate.
     pub(super) fn update_redundancy_alarms(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let settling = self.is_new(now);
-        let silent: Vec<String> = self
+        let absent: Vec<NodeId> = self
             .shared
             .config
             .peers()
@@ -68,8 +48,14 @@ impl Node {
             .filter(|peer| self.shared.pending_addition() != Some(*peer))
             // A node that announced its restart does not count as lost yet.
             .filter(|peer| !self.groups.iter().any(|group| group.is_reserved_for(now, *peer)))
-            .map(|peer| self.shared.config.name(peer).to_owned())
             .collect();
+        let is_planned = !absent.is_empty()
+            && absent.iter().all(|peer| self.has_announced_absence(*peer))
+            && self.shared.arbiter_problem_message().is_none();
+        self.notifier.set_planned(AlarmName::RedundancyLost, is_planned);
+
+        let silent: Vec<String> =
+            absent.iter().map(|peer| self.shared.config.name(*peer).to_owned()).collect();
         let lost = self.redundancy_message(&silent).filter(|_| !settling);
         let may_page = self.may_page(now);
         let alone = !self.shared.has_quorum(now) && may_page;
@@ -111,90 +97,8 @@ impl Node {
         }
     }
 
-    /// Raises `not-serving` and `no-standby`.
-    pub(super) fn update_service_alarms(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let may_page = self.may_page(now);
-        let judged = self.groups.iter().map(|group| {
-            let problems = match may_page {
-                true => self.service_problems(group, now),
-                false => ServiceProblems::default(),
-            };
-            (group.id, problems, self.rollout_delay(group.id))
-        });
-        let judged: Vec<(GroupId, ServiceProblems, Duration)> = judged.collect();
-        let mut cx = Cx { now, shared: &mut self.shared, out };
-        for (group, ServiceProblems { not_serving, no_standby }, least) in judged {
-            let (message, delay) = not_serving.unzip();
-            let delay = delay.unwrap_or_default().max(least);
-            cx.alarm_after(AlarmName::NotServing(group), delay, message);
-
-            let (message, severity) = no_standby.unzip();
-            let name = AlarmName::NoStandby(group, severity.unwrap_or(Severity::Page));
-            cx.alarm_with_severity(name, least.max(cx.shared.lease() * 2), message);
-        }
-    }
-
-    fn service_problems(&self, group: &Group, now: Timestamp) -> ServiceProblems {
-        let shared = &self.shared;
-        let me = shared.config.me;
-        let owner =
-            matches!(group.role, Role::Master(_) | Role::Holding(_)) || group.ownership.holds_all();
-        // Only the VIPs' owner computes the successor, which matters for `no-standby` but not for `not-serving`.
-        let finding = self.assess(group, owner.then(|| self.next(group, now)).flatten(), now);
-
-        let mut problems = ServiceProblems::default();
-        let failing = matches!(
-            &finding,
-            Finding::Down(Outage::Failing { holder, .. } | Outage::NotConfigured { holder }) if *holder == me
-        );
-        if owner && (failing || group.is_refused_by_kernel(shared)) {
-            let is_drilled = shared.is_expected_in_drill(AlarmName::NotServing(group.id));
-            let delay = if is_drilled { OUTAGE_ALARM_DELAY } else { shared.lease() * 2 };
-            problems.not_serving = Some((self.verdict_message(group, now), delay));
-        } else if let Finding::Down(outage) = &finding {
-            // Every node times the outage, so that a change of master does not reset the alarm's delay. Only the
-            // affected node raises the alarm, and only if it has no other paging alarm for the group.
-            let affected = match outage {
-                Outage::NotMoved { master: node, .. }
-                | Outage::Failing { holder: node, .. }
-                | Outage::NotConfigured { holder: node }
-                | Outage::ReturnsErrors { holder: node }
-                | Outage::NotForwarding { holder: node } => *node,
-                Outage::NoMaster { .. } | Outage::ProbeFails { .. } | Outage::SiteFails { .. } => {
-                    me
-                }
-            };
-            let pages = |name: &AlarmName| {
-                name.group() == Some(group.id) && name.severity() == Severity::Page
-            };
-            let raises = affected == me && !shared.alarms.keys().any(pages);
-            let delay = if raises { self.outage_alarm_delay(group, outage) } else { Duration::MAX };
-            problems.not_serving = Some((self.verdict_message(group, now), delay));
-        } else if owner && group.refuses_clients_alone(shared) {
-            problems.not_serving = Some((self.verdict_message(group, now), OUTAGE_ALARM_DELAY));
-        } else if owner
-            && matches!(&finding, Finding::AtRisk { holder, risk: Risk::NoStandby, .. } if *holder == me)
-        {
-            let is_planned =
-                |node| self.is_absence_planned(node) || shared.pending_addition() == Some(node);
-            let planned =
-                self.standby_readiness(group, Some(me)).iter().all(|it| match &it.obstacle {
-                    Some(Obstacle::NoMajority { missing }) if !missing.is_empty() => {
-                        is_planned(it.node) || missing.iter().copied().all(is_planned)
-                    }
-                    Some(_) | None => is_planned(it.node),
-                });
-            let is_drilled =
-                shared.is_expected_in_drill(AlarmName::NoStandby(group.id, Severity::Page));
-            let severity = if planned || is_drilled { Severity::Ticket } else { Severity::Page };
-            problems.no_standby = Some((self.verdict_message(group, now), severity));
-        }
-
-        problems
-    }
-
     /// Whether a peer is in maintenance, or announced its stop less than `restart_grace` ago.
-    fn is_absence_planned(&self, node: NodeId) -> bool {
+    pub(super) fn is_absence_planned(&self, node: NodeId) -> bool {
         let shared = &self.shared;
         shared.peer(node).is_some_and(|peer| {
             peer.maintenance.is_in_progress(shared.now)
@@ -204,19 +108,11 @@ impl Node {
         })
     }
 
-    /// How long an outage may last before `not-serving` is raised. The maximum time to move the VIPs is added if a
-    /// healthy former master still serves the clients, or if the group was just added.
-    fn outage_alarm_delay(&self, group: &Group, outage: &Outage) -> Duration {
-        let shared = &self.shared;
-        let slow_move = OUTAGE_ALARM_DELAY + shared.config.max_claim_time(group.id);
-        if let Outage::NotMoved { holder: Some(Holder::Node(holder)), .. } = outage
-            && shared.is_reachable(shared.now, *holder)
-            && !self.fails(group, *holder)
-        {
-            return slow_move;
-        }
-        let is_new = group.added_at.is_some_and(|at| shared.now.since(at) < slow_move);
-        if is_new { slow_move } else { OUTAGE_ALARM_DELAY }
+    /// Whether a peer is unreachable because of maintenance or a clean stop, however long ago that began.
+    fn has_announced_absence(&self, node: NodeId) -> bool {
+        let beat = self.shared.peer(node).and_then(|peer| peer.beat.as_ref());
+        self.is_absence_planned(node)
+            || beat.is_some_and(|(beat, ..)| beat.groups.iter().any(|group| group.stopping))
     }
 
     /// The active alarms for a heartbeat: one entry for each name and severity, however many groups have it.
@@ -295,14 +191,12 @@ impl Node {
     pub(super) fn handle_notices(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let mut cx = Cx { now, shared: &mut self.shared, out };
         self.groups.iter_mut().for_each(|group| group.evacuate(&mut cx));
-        let serves = |group: &&Group| matches!(group.role, Role::Master(_) | Role::Holding(_));
-        let serving = self.groups.iter().filter(serves).count();
-        let leaving = self.groups.iter().any(|group| group.handover.is_some());
-        let sentence = text::alarms::instance_event(cx.shared, serving, leaving);
-        let is_stranded =
-            !cx.shared.is_witness() && cx.shared.must_leave() && serving > 0 && !leaving;
+        let state = self.groups.iter().filter_map(|group| group.evacuation_state(cx.shared)).max();
+        let sentence = text::alarms::instance_event(cx.shared, state);
+
         // The cloud may give days of notice, so the alarm escalates to a page only when the interruption is near.
-        let soon = cx.shared.leaves_in().is_some_and(|within| within <= NOTICE_PAGE_THRESHOLD);
+        let soon = cx.shared.leaves_in().is_some_and(|within| within <= NOTICE_RISK_THRESHOLD);
+        let is_stranded = state >= Some(EvacuationState::Retrying);
         let severity = if is_stranded && soon { Severity::Page } else { Severity::Ticket };
         cx.alarm_with_severity(AlarmName::InstanceEvent(severity), Duration::ZERO, sentence);
     }

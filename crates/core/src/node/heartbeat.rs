@@ -174,6 +174,7 @@ impl Node {
             withdrawals,
             director: self.shared.director_beat(),
             leaves_in: self.shared.leaves_in(),
+            is_terminating: self.shared.is_terminating(self.shared.config.me),
             declining: self.shared.is_degraded(),
             lacks_arbiter: self.shared.arbiter_problem.is_some(),
             alarms: self.alarm_summaries(),

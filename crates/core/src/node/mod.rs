@@ -14,10 +14,12 @@ mod heartbeat;
 mod maintenance;
 pub(crate) mod membership;
 mod messages;
+mod notifier;
 mod pace;
 mod reference;
 mod refused_checks;
 mod repair;
+mod service_alarms;
 mod snapshot;
 mod standing;
 mod supply;
@@ -68,6 +70,7 @@ pub struct Node {
     maintenance_replies: Vec<(ReplyTarget, bool)>,
     /// When this node's configuration began to differ from the cluster's reference configuration.
     drift_since: Option<Timestamp>,
+    notifier: notifier::Notifier,
     /// When the load balancer stopped running the configuration that is on disk.
     unapplied_since: Option<Timestamp>,
     /// Until when the site is requested quickly.
@@ -98,6 +101,7 @@ impl Node {
             pending_admissions: Vec::new(),
             maintenance_replies: Vec::new(),
             drift_since: None,
+            notifier: notifier::Notifier::default(),
             unapplied_since: None,
             quick_until: now,
             borrowing: None,
@@ -261,7 +265,9 @@ impl Node {
             Input::VipPaths(paths) => self.shared.vip_paths.by_vip = paths,
             Input::Director(director) => self.shared.director = director,
             Input::Notices(notices) => {
-                self.shared.notices = notices;
+                if self.shared.replace_notices(notices) {
+                    self.groups.iter_mut().for_each(|group| group.evacuation.note_new_notice());
+                }
                 self.shared.beat_now = true; // Peers rank this node by its last heartbeat.
             }
             Input::Vitals(vitals) => {

@@ -200,6 +200,8 @@ fn group_status(node: &Node, group: &Group, now: Timestamp) -> GroupStatus {
 fn preemption(group: &Group, shared: &Shared, now: Timestamp) -> Option<Preemption> {
     let config = &shared.config;
     let delay = config.group(group.id).filter(|it| it.preempt)?.preempt_delay;
+    let pause = Duration::from_secs(group.comparison.pause_left(now).as_secs());
+    let delay = delay + pause;
     let Some(master) = group.current_master(shared, now) else {
         return Some(Preemption { by: Vec::new(), delay });
     };

@@ -74,6 +74,7 @@ const TASKS_AFTER_INPUT: &[StepTask] = &[
     StepTask::after_each_step(Node::answer_maintenance),
     StepTask::after_each_step(Node::send_withdrawals),
     StepTask::at(Node::heartbeat_due, Node::send_heartbeats),
+    StepTask::after_each_step(Node::notify),
     StepTask::at(Node::stops_at, Node::finish_stop),
 ];
 

@@ -70,8 +70,14 @@ impl Node {
         }
     }
 
+    /// Whether the group's verdict shows that its clients are served.
+    pub(super) fn is_served(&self, group: &Group, now: Timestamp) -> bool {
+        let holder = self.assess(group, self.next(group, now), now).served_by();
+        holder.is_some_and(|holder| self.site_outage(group, holder).is_none())
+    }
+
     /// The outage that requests for the site show, although `holder` is otherwise able to serve.
-    fn site_outage(&self, group: &Group, holder: NodeId) -> Option<Outage> {
+    pub(super) fn site_outage(&self, group: &Group, holder: NodeId) -> Option<Outage> {
         // A failing check locates the fault, whereas the probe shows only its symptom.
         let report = group.comparison_of(&self.shared, holder);
         if report.diverted_pool.is_none() && report.checks.iter().any(|check| check.is_failing) {
@@ -157,11 +163,7 @@ impl Node {
 
         let is_unverified =
             group.ownership.cloud_addresses() > 0 && self.are_calls_failing(group, master);
-        let is_sound = |node| {
-            !group.is_weaker(shared, node, master)
-                && (node == next || group.obstacle(shared, node, Some(master)).is_none())
-        };
-        let has_sound_standby = group.standbys(shared, Some(master)).any(is_sound);
+        let has_sound_standby = self.has_sound_standby(group, master, next);
         let bad_certificate = shared.certificate_worse_on(master, next);
 
         let risks = [
@@ -175,6 +177,15 @@ impl Node {
             group.healthier_standby(shared, master).map(|to| Risk::FailoverDue { to }),
         ];
         risks.into_iter().flatten().min_by_key(|risk| Reverse(risk.clearance()))
+    }
+
+    /// Whether `next`, or any other standby that can take over, would serve as well as `master`.
+    pub(super) fn has_sound_standby(&self, group: &Group, master: NodeId, next: NodeId) -> bool {
+        let shared = &self.shared;
+        group.standbys(shared, Some(master)).any(|node| {
+            !group.is_weaker(shared, node, master)
+                && (node == next || group.obstacle(shared, node, Some(master)).is_none())
+        })
     }
 
     fn risk_without_standby(&self, group: &Group, holder: NodeId) -> Risk {

@@ -1,7 +1,9 @@
 //! Alarms and their severities. Their names are a stable interface that other programs read.
 
 use std::mem::discriminant;
+use std::sync::Arc;
 
+use crate::protocol::drill::Drill;
 use crate::protocol::types::{AddressId, GroupId, NodeId};
 
 /// Defines [`AlarmName`] from rows of the form `Name(subjects) => severity`. An alarm that has a severity among its
@@ -95,7 +97,7 @@ alarms! {
     Unlisted => Ticket,
     /// Clients are not served: the owner of the addresses is failing, or an outage has persisted for any other reason.
     NotServing(group: GroupId) => Page,
-    /// No standby can take over from this master. The alarm does not page if all standbys are in maintenance.
+    /// The group is at risk, usually because no standby can take over or would serve as well as the master.
     NoStandby(group: GroupId, severity: Severity) => Page,
     /// This node and a peer reject each other's messages.
     Refused(node: NodeId) => Ticket,
@@ -172,7 +174,27 @@ impl Severity {
     }
 }
 
+/// The start or the end of an alarm, for the webhooks.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct AlarmNotification {
+    /// The alarm, with the severity that was last reported.
+    pub name: AlarmName,
+    /// The alarm's message when its start was reported.
+    pub message: Arc<str>,
+    /// The highest severity with which the alarm has been reported.
+    pub peak: Severity,
+    /// Whether this is the alarm's end.
+    pub has_ended: bool,
+    /// The drill in progress, if any.
+    pub drill: Option<Drill>,
+}
+
 impl AlarmName {
+    /// The group whose clients are not served, if that is what the alarm reports.
+    pub(crate) fn unserved_group(self) -> Option<GroupId> {
+        self.group().filter(|_| matches!(self, Self::NotServing(_) | Self::VipUnreachable(_)))
+    }
+
     /// The same alarm with each other severity. Empty if its severity is fixed.
     pub fn other_severities(self) -> impl Iterator<Item = Self> {
         let variants = move |severity| {

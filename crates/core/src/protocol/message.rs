@@ -136,6 +136,8 @@ pub struct Heartbeat {
     pub director: Option<DirectorBeat>,
     /// The time until the sender's machine goes away, if the cloud has announced that.
     pub leaves_in: Option<Duration>,
+    /// Whether the cloud will stop or terminate the sender's machine within an hour.
+    pub is_terminating: bool,
     /// Whether the sender ranks behind other candidates because its machine is degraded; `None` if it does not
     /// monitor that.
     pub declining: Option<bool>,
@@ -263,6 +265,8 @@ pub struct VipReport {
     /// If the sender is a standby: whether the cloud API has shown it a VIP that is not on the master
     /// (rule: disputed claim).
     pub disputes: bool,
+    /// The node on which the sender last saw every cloud VIP (rule: last known owner).
+    pub last_owner: Option<NodeId>,
     /// The ID that the cloud shows for the sender as a route's target, or as the owner of any other VIP, if known.
     pub route_target: Option<AssociationId>,
     /// From an LVS director of this group: the state of its services.

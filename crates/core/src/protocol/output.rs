@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::address_kind::AddressKind;
-use crate::protocol::alarm::AlarmName;
+use crate::protocol::alarm::{AlarmName, AlarmNotification};
 use crate::protocol::arbiter::ArbiterCall;
 use crate::protocol::command::OperatorResult;
 use crate::protocol::drill::Drill;
@@ -103,6 +103,8 @@ pub enum Output {
     },
     /// Run the operator's hooks, after any hooks that were requested earlier.
     Hook(Hook),
+    /// Tell the webhooks about an alarm.
+    Notify(AlarmNotification),
     /// Write this state to disk in the background. Only the newest state matters.
     Persist(Box<PersistentState>),
     /// The outcome of a local operator's command.

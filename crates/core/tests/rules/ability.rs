@@ -1,5 +1,7 @@
 //! The node that can serve the most VIPs is master (rule: ability).
 
+use std::time::Duration;
+
 use vipward_core::*;
 
 use crate::fixture::*;
@@ -302,4 +304,43 @@ fn a_master_without_its_default_route_yields_only_to_a_standby_that_has_one() {
     assert_eq!(net.masters(), [B]);
     net.input(B, kernel(KernelState::Is(Presence::Present)));
     assert_eq!(verdict(&net, B).finding.level(), Level::AtRisk);
+}
+
+/// `lb-a` fails together with the API. It returns as master before the API does.
+fn returned_before_the_api() -> Net {
+    let mut net = Net::settled();
+    for node in [A, B] {
+        net.failing.insert(node, CallOutcome::Timeout);
+    }
+    crate::health_status::fail_preflight(&mut net, B);
+    net.kill(A);
+    net.run(Duration::from_secs(30));
+    net.reboot(A);
+    crate::health_status::fail_preflight(&mut net, A);
+    net.run(Duration::from_secs(120));
+    assert_eq!((net.masters(), net.holder()), (vec![A], Some(A)));
+    net
+}
+
+fn restore_api(net: &mut Net, node: NodeId) {
+    net.failing.remove(&node);
+    net.input(node, Input::Preflight { problems: Vec::new() });
+    net.run(Duration::from_secs(60));
+}
+
+#[test]
+fn last_known_owner_is_not_down_and_stays_while_its_reads_fail() {
+    let mut net = returned_before_the_api();
+    assert_eq!(net.node_status(A).verdict[0].finding.served_by(), Some(A));
+
+    restore_api(&mut net, B);
+    assert_eq!((net.masters(), net.moves.clone()), (vec![A], vec![]));
+}
+
+#[test]
+fn master_whose_reads_fail_hands_over_once_the_standby_sees_the_vip_elsewhere() {
+    let mut net = returned_before_the_api();
+    net.held = None;
+    restore_api(&mut net, B);
+    assert_eq!((net.masters(), net.holder()), (vec![B], Some(B)));
 }

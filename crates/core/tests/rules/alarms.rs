@@ -9,6 +9,7 @@ use crate::network::Net;
 use crate::starting_states::*;
 
 const NGINX: CheckId = CheckId(0);
+const RESTART_GRACE: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// A settled cluster in which each load balancer has a passing fatal check.
 fn settled() -> Net {
@@ -33,12 +34,12 @@ fn message(net: &Net, node: NodeId, alarm: AlarmName) -> Option<String> {
 }
 
 #[test]
-fn master_raises_alarm_once_standby_has_been_unhealthy_for_two_leases() {
+fn master_raises_alarm_once_standby_has_been_unhealthy_for_restart_grace() {
     let mut net = settled();
     let alarm = AlarmName::NoStandby(WEB, Severity::Page);
-    // The standby's health check fails, which raises no alarm during the first lease.
+    // The standby's health check fails, which may be a restart of its load balancer.
     check(&mut net, B, false);
-    net.run(LEASE);
+    net.run(RESTART_GRACE - LEASE);
     assert_eq!(message(&net, A, alarm), None);
     net.run(LEASE * 2);
     // Only the master raises `no-standby`, and the message names the standby's failing check.
@@ -300,7 +301,7 @@ fn standby_in_maintenance_does_not_page_even_while_it_is_stopped() {
     // Once maintenance mode is off, an unhealthy standby makes the master page the operator.
     net.input(B, Input::Maintenance { id: OperatorId(2), node: B, on: false });
     check(&mut net, B, false);
-    net.run(LEASE * 10);
+    net.run(RESTART_GRACE + LEASE);
     assert!(pages(&net), "{:?}", net.alarms(A));
 }
 
@@ -364,7 +365,7 @@ fn an_alarm_stays_raised_while_its_severity_changes() {
 
     for step in steps {
         step(&mut net);
-        net.run(LEASE * 10);
+        net.run(RESTART_GRACE + LEASE);
         assert!(net.alarms(A).iter().filter(|it| it.as_str() == "no-standby").count() <= 1);
     }
 

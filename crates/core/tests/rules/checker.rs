@@ -424,6 +424,7 @@ impl Checker {
             | Output::Prepare { .. }
             | Output::RunChecks
             | Output::UpdateBridge
+            | Output::Notify(_)
             | Output::Permit { .. }
             | Output::Compare { .. }
             | Output::Pull { .. }

@@ -49,7 +49,7 @@ fn provoke(risk: Risk) -> Net {
         }
         Risk::FailoverDue { .. } => {
             net = cluster(weighted);
-            net.input(B, notices::announced(&net, NoticeKind::Ends, H * 600));
+            net.input(B, notices::announced(&net, NoticeKind::Ends, H * 86_400));
             net.run(H);
             check(&mut net, &[A], false);
         }

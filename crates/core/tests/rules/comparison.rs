@@ -336,7 +336,7 @@ fn failback_waits_until_the_preferred_node_passes() {
         (config.groups[0].preempt, config.groups[0].preempt_delay) = (true, Duration::ZERO)
     });
     site.steady(20, [Failed, Passed]);
-    site.steady(20, [Failed, Failed]);
+    site.steady(3_700, [Failed, Failed]);
     assert_eq!(site.net.moves, [B]);
 
     site.steady(5, [Passed, Passed]);
@@ -471,4 +471,16 @@ fn death_shutdown_and_urgent_notice_hand_over_to_a_defective_standby() {
             assert_eq!(site.net.moves, [B], "event {index}");
         }
     }
+}
+
+#[test]
+fn group_fails_back_only_when_errors_could_move_it_again() {
+    let mut site = Site::with(|config| config.groups[0].preempt = true);
+    site.steady(10, [Failed, Passed]);
+    site.steady(3_500, [Passed, Passed]);
+    assert_eq!(site.net.moves, [B]);
+
+    site.steady(200, [Passed, Passed]);
+    site.steady(10, [Failed, Passed]);
+    assert_eq!(site.net.moves, [B, A, B]);
 }

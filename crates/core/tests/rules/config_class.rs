@@ -286,7 +286,7 @@ fn outdated_standby_takes_over_by_weight_as_last_resort() {
 #[test]
 fn blocked_weighted_failover_is_at_risk_on_every_node() {
     let mut net = cluster(config);
-    net.input(B, announced(&net, NoticeKind::Ends, H * 600));
+    net.input(B, announced(&net, NoticeKind::Ends, H * 86_400));
     net.run(H);
     fail_weighted_check(&mut net, A);
 

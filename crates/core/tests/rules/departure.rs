@@ -129,6 +129,7 @@ fn former_master_removes_vip_only_if_successor_has_claimed_same_vips() {
         rig.reads = false;
         let vips = VipReport {
             has_lost_link: false,
+            last_owner: None,
             able: 1,
             total: 1,
             claimed,
@@ -150,6 +151,7 @@ fn peer_is_recognized_as_route_owner_by_interface_id_in_its_heartbeat() {
     rig.held = Some(Association { id: target.clone(), holder: Holder::Outside("eni-b".into()) });
     let vips = VipReport {
         has_lost_link: false,
+        last_owner: None,
         able: 2,
         total: 2,
         claimed: [VipSet::of(""); 2].into_iter().sum(),

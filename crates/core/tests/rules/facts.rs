@@ -11,12 +11,12 @@ use crate::handover::switchover;
 use crate::rejoin_fixture::OTHER;
 use crate::takeover::verdict;
 
-fn pool(name: &str) -> Fact {
+pub(crate) fn pool(name: &str) -> Fact {
     Fact::Pool(name.into())
 }
 
 /// Port 443 of the other load balancer, as `node` tests it.
-fn port_of_peer(node: NodeId) -> Fact {
+pub(crate) fn port_of_peer(node: NodeId) -> Fact {
     Fact::Port { port: 443, node: if node == A { "lb-b" } else { "lb-a" }.into() }
 }
 
@@ -46,11 +46,11 @@ fn run(site: &mut Site, seconds: u64, result: impl Fn(NodeId, &Fact, u64) -> Opt
     }
 }
 
-fn fail(site: &mut Site, seconds: u64, failures: &[(NodeId, Fact)]) {
+pub(crate) fn fail(site: &mut Site, seconds: u64, failures: &[(NodeId, Fact)]) {
     run(site, seconds, |node, fact, _| Some(!failures.contains(&(node, fact.clone()))));
 }
 
-fn healthy_site() -> Site {
+pub(crate) fn healthy_site() -> Site {
     let mut site = Site::new();
     [A, B].into_iter().for_each(|node| load(&mut site, node, facts_of(node)));
     fail(&mut site, 2, &[]);

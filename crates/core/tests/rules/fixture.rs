@@ -234,6 +234,7 @@ impl Rig {
             | Output::Prepare { .. }
             | Output::RunChecks
             | Output::UpdateBridge
+            | Output::Notify(_)
             | Output::Permit { .. }
             | Output::Compare { .. }
             | Output::Pull { .. }
@@ -461,6 +462,7 @@ impl Rig {
             director: None,
             alarms: Vec::new(),
             leaves_in: None,
+            is_terminating: false,
             declining: None,
             assignments: Vec::new(),
         })

@@ -126,6 +126,7 @@ fn with_preempt_failing_weighted_check_starts_switchover_immediately() {
     let mut rig = master_of(config);
     let vips = VipReport {
         has_lost_link: false,
+        last_owner: None,
         able: 1,
         total: 1,
         claimed: VipSet::default(),

@@ -506,7 +506,7 @@ fn status_marks_alarms_that_health_message_already_explains() {
     let mut net = settled([A, B, W].map(checked));
     net.kill(W);
     check(&mut net, &[B], false);
-    net.run(LEASE * 4);
+    net.run(LEASE * 6);
     let status = net.node_status(A);
     let names: Vec<AlarmName> = status.alarms.iter().map(|(name, _, _)| *name).collect();
     assert!(names.contains(&AlarmName::NoStandby(WEB, Severity::Page)), "{names:?}");

@@ -47,6 +47,7 @@ fn only_a_forced_switchover_goes_to_a_standby_that_has_lost_the_link() {
             configured: true,
             routed: true,
             has_lost_link: true,
+            last_owner: None,
             disputes: false,
             route_target: None,
             lvs: None,

@@ -131,6 +131,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                         configured: rng.b(),
                         routed: rng.b(),
                         has_lost_link: false,
+                        last_owner: None,
                         disputes: rng.b(),
                         route_target: None,
                         lvs: rng.b().then(|| LvsReport {
@@ -210,6 +211,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 }),
                 alarms: Vec::new(),
                 leaves_in: rng.b().then(|| rng.d()),
+                is_terminating: rng.b(),
                 declining: rng.b().then(|| rng.b()),
                 assignments: Vec::new(),
             })))

@@ -81,6 +81,8 @@ pub(crate) struct Net {
     /// The nodes that claimed an address, in order.
     pub(crate) moves: Vec<NodeId>,
     pub(crate) journal: Vec<(Timestamp, NodeId, vipward_core::Event)>,
+    /// What the nodes have told their webhooks about alarms.
+    pub(crate) notifications: Vec<(NodeId, AlarmNotification)>,
     pub(crate) command_results: Vec<OperatorResult>,
     pub(crate) stopped: Vec<NodeId>,
     /// The mock of the S3 or DynamoDB storage that provides the tiebreaker vote.
@@ -138,6 +140,7 @@ impl Net {
             unwritable: BTreeSet::new(),
             moves: Vec::new(),
             journal: Vec::new(),
+            notifications: Vec::new(),
             command_results: Vec::new(),
             stopped: Vec::new(),
             storage: Storage::default(),
@@ -176,6 +179,7 @@ impl Net {
     pub(crate) fn clear_history(&mut self) {
         self.moves.clear();
         self.journal.clear();
+        self.notifications.clear();
         self.storage.requests.clear();
     }
 
@@ -323,6 +327,7 @@ impl Net {
                 self.schedule(DELAY, Event::Input { to: id, incarnation, input });
             }
             Output::UpdateBridge => {}
+            Output::Notify(notification) => self.notifications.push((id, notification)),
             Output::RunChecks => {
                 for check in (0..).map(CheckId).take(self.hosts[id.index()].config.checks.len()) {
                     self.schedule(DELAY, Event::Check { of: id, check });

@@ -107,6 +107,7 @@ fn switchover_to_node_that_terminates_next_week_is_allowed() {
     net.input(A, switchover(Some(B), false));
     net.run(MINUTE * 30);
     assert_eq!(net.masters(), [B]);
+    assert!(alarm(&net, B).unwrap().contains("after the notice"));
     // Despite the manual switchover, the group leaves lb-b shortly before its instance terminates.
     net.input(B, announced(&net, NoticeKind::Ends, MINUTE * 10));
     net.run(MINUTE);
@@ -129,4 +130,34 @@ fn hourly_move_limit_delays_switchover_from_instance_that_ec2_retires_next_week(
     // The group stays on lb-a, because `moves_per_hour` allows no further switchover.
     net.run(MINUTE * 40);
     assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn switchover_before_a_retirement_notice_does_not_keep_the_group() {
+    let mut net = Net::settled();
+    net.input(A, switchover(Some(B), false));
+    net.run(MINUTE);
+    net.input(B, announced(&net, NoticeKind::Ends, MINUTE * 60 * 24 * 14));
+    net.run(MINUTE);
+    assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn standby_is_a_risk_from_an_hour_before_its_termination_but_not_before_its_reboot() {
+    for (kind, level) in [(NoticeKind::Ends, Level::AtRisk), (NoticeKind::Restarts, Level::Ok)] {
+        let mut net = Net::settled();
+        let levels = |net: &Net| [A, B, W].map(|it| net.node_status(it).verdict[0].finding.level());
+        net.input(B, announced(&net, kind, MINUTE * 62));
+        net.run(MINUTE);
+        assert_eq!(levels(&net), [Level::Ok; 3]);
+
+        net.run(MINUTE * 2);
+        assert_eq!(levels(&net), [level; 3]);
+        let ticket = AlarmName::NoStandby(WEB, Severity::Ticket);
+        assert_eq!(net.alarms(A).contains(&ticket), level == Level::AtRisk);
+
+        net.kill(A);
+        net.run(LEASE * 4);
+        assert_eq!(net.masters(), [B]);
+    }
 }

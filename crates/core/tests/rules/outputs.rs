@@ -14,6 +14,7 @@ pub(crate) fn votes(out: &[Output]) -> Vec<Vote> {
         | Output::Prepare { .. }
         | Output::RunChecks
         | Output::UpdateBridge
+        | Output::Notify(_)
         | Output::Compare { .. }
         | Output::Pull { .. }
         | Output::Revoke { .. }

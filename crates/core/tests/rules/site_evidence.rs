@@ -43,7 +43,7 @@ fn a_master_that_alone_answers_4xx_loses_the_group_and_gets_no_failback() {
         site.steady(6, [status(code), status(302)]);
         assert_eq!(site.net.moves, [B]);
 
-        site.steady(200, [status(code), status(200)]);
+        site.steady(3_700, [status(code), status(200)]);
         assert_eq!(site.net.moves, [B]);
         site.steady(200, [status(200); 2]);
         assert_eq!(site.net.moves, [B, A]);

@@ -78,7 +78,9 @@ impl World {
         schedule.release_period = has_releases.then(|| rng.between(4, 20));
         let has_shared_failure = rng.percent(50);
         if has_shared_failure {
+            let began = self.now;
             self.fail_shared_backend(&schedule, rng);
+            self.check_one_page_since(began);
         }
         self.fail_one_master(&schedule, rng, if has_shared_failure { RECOVERY_PERIOD } else { 0 });
 

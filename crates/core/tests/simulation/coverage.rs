@@ -15,6 +15,8 @@ pub(crate) enum Period {
     Recovery,
     /// A copy of the world in which one failure is injected, to test a prediction or a clearance.
     Prediction,
+    /// A copy of the world in which a problem lasts until its alarms are due.
+    Alarms,
     /// The second run, in which addresses, groups and voters change.
     Changes,
     /// The extra run with firewalls.
@@ -25,21 +27,22 @@ pub(crate) enum Period {
     Links,
 }
 
-const PERIODS: [Period; 9] = [
+const PERIODS: [Period; 10] = [
     Period::RandomFaults,
     Period::Settling,
     Period::SingleFailure,
     Period::Recovery,
     Period::Prediction,
+    Period::Alarms,
     Period::Changes,
     Period::Firewalls,
     Period::Backends,
     Period::Links,
 ];
-const FIRST_RUN: &[Period] = PERIODS.split_at(5).0;
+const FIRST_RUN: &[Period] = PERIODS.split_at(6).0;
 
 /// For each invariant of `docs/internals/protocol.md`, the parts of a run in which it is checked.
-const INVARIANTS: [(&str, &[Period]); 11] = [
+const INVARIANTS: [(&str, &[Period]); 12] = [
     ("I1", &PERIODS),
     ("I2, I4, I7, I8", FIRST_RUN),
     ("I3", &[Period::Settling]),
@@ -51,6 +54,7 @@ const INVARIANTS: [(&str, &[Period]); 11] = [
     ("I11", &[Period::Prediction]),
     ("I12", &[Period::Changes]),
     ("I13", &PERIODS),
+    ("I14", &[Period::Alarms, Period::Backends]),
 ];
 
 /// The simulated time that one seed's run spent in each phase, and how long service took to recover.

@@ -179,6 +179,7 @@ fn heartbeat(send: u64) -> Request {
         director: None,
         alarms: Vec::new(),
         leaves_in: None,
+        is_terminating: false,
         declining: None,
         assignments: Vec::new(),
         hears: vec![A, B],

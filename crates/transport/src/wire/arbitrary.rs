@@ -187,6 +187,7 @@ fn vips() -> impl Strategy<Value = vipward_core::VipReport> {
                 routed,
                 has_lost_link: routed != disputes,
                 disputes,
+                last_owner: configured.then_some(NodeId(1)),
                 route_target,
                 lvs,
             }
@@ -317,6 +318,7 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     groups,
                     withdrawals,
                     leaves_in: lvs.1,
+                    is_terminating: lvs.1.is_some(),
                     declining: lvs.2,
                     assignments: replies(at).into_iter().map(|(it, _)| it).collect(),
                     alarms: lvs.3,

@@ -140,6 +140,8 @@ pub(super) struct WireHeartbeat<'a> {
     /// The time until the sender's machine is stopped, if the cloud has announced that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     leaves_in_us: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_terminating: bool,
     /// Whether the sender's machine is degraded; absent if the sender does not monitor it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     declining: Option<bool>,
@@ -268,6 +270,8 @@ struct WireVips {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     disputes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_owner: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     route_target: Option<String>,
     /// The number of working LVS services, the number of failing ones, and whether any failing service has no reachable
     /// real server.
@@ -276,7 +280,7 @@ struct WireVips {
 }
 
 impl WireVips {
-    fn encode(report: &VipReport) -> Self {
+    fn encode(report: &VipReport, names: &Names) -> Self {
         Self {
             able: report.able,
             total: report.total,
@@ -285,12 +289,13 @@ impl WireVips {
             routed: report.routed,
             has_lost_link: report.has_lost_link,
             disputes: report.disputes,
+            last_owner: report.last_owner.and_then(|node| names.node(node).ok()),
             route_target: report.route_target.as_ref().map(|target| target.0.to_string()),
             lvs: report.lvs.map(|lvs| (lvs.working, lvs.failing, lvs.is_down)),
         }
     }
 
-    fn decode(self) -> VipReport {
+    fn decode(self, names: &Names) -> VipReport {
         VipReport {
             able: self.able,
             total: self.total,
@@ -299,6 +304,7 @@ impl WireVips {
             routed: self.routed,
             has_lost_link: self.has_lost_link,
             disputes: self.disputes,
+            last_owner: self.last_owner.and_then(|name| names.node_id(&name).ok()),
             route_target: self.route_target.as_deref().map(sanitize_text).map(AssociationId),
             lvs: self.lvs.map(|(working, failing, is_down)| LvsReport {
                 working,
@@ -427,6 +433,7 @@ impl<'a> WireHeartbeat<'a> {
                 .map(|withdrawal| WireWithdrawal::encode(withdrawal, names))
                 .collect::<Result<_, _>>()?,
             leaves_in_us: beat.leaves_in.map(micros),
+            is_terminating: beat.is_terminating,
             declining: beat.declining,
             lacks_arbiter: beat.lacks_arbiter,
             drift_waiver: true,
@@ -498,6 +505,7 @@ impl<'a> WireHeartbeat<'a> {
                 .collect::<Result<_, _>>()?,
             withdrawals: WireWithdrawal::decode_known(self.take_backs, names)?,
             leaves_in: self.leaves_in_us.map(Duration::from_micros),
+            is_terminating: self.is_terminating,
             declining: self.declining,
             lacks_arbiter: self.lacks_arbiter,
             assignments: WireAssignment::decode_questions(self.assignments),
@@ -528,7 +536,7 @@ impl<'a> WireGroup<'a> {
             seen: beat.seen.0,
             elected: beat.elected.map(|elected| WireElected::encode(elected, names)).transpose()?,
             elected_term: beat.elected_term.0,
-            vips: beat.vips.as_ref().map(WireVips::encode),
+            vips: beat.vips.as_ref().map(|vips| WireVips::encode(vips, names)),
             stopping: beat.stopping,
             has_arbiter_vote: beat.has_arbiter_vote,
             failing_weight: Some(beat.failing_weight).filter(|it| *it > 0),
@@ -554,7 +562,7 @@ impl<'a> WireGroup<'a> {
             seen: bounds::term(self.seen)?,
             elected: self.elected.map(|winner| winner.decode(names)).transpose()?,
             elected_term: bounds::term(self.elected_term)?,
-            vips: self.vips.map(WireVips::decode),
+            vips: self.vips.map(|vips| vips.decode(names)),
             stopping: self.stopping,
             has_arbiter_vote: self.has_arbiter_vote,
             failing_weight: self.failing_weight.unwrap_or_default(),

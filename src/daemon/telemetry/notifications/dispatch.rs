@@ -1,4 +1,4 @@
-//! Converts the core's events to webhook notifications.
+//! Converts the core's failover events and alarm notifications to webhook notifications.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use vipward_admin::journal;
 use vipward_admin::names::Names;
 use vipward_core::{
-    AlarmName, Cause, Drill, Event, EventKind, Failover, GroupId, NodeId, Severity, Term,
+    AlarmName, AlarmNotification, Cause, Drill, Event, EventKind, Failover, GroupId, NodeId, Term,
 };
 use vipward_host::webhooks::{Notification, Webhooks};
 
@@ -20,39 +20,25 @@ const FEED_CAPACITY: usize = 4096;
 /// How long a notification waits for the journal to name the previous master.
 const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The alarms that are currently raised.
+/// The alarms whose start has been reported, but not their end, with the reported messages.
 #[derive(Clone, Default)]
-pub(crate) struct ActiveAlarms(Arc<Mutex<BTreeMap<AlarmName, ActiveAlarm>>>);
-
-struct ActiveAlarm {
-    message: Arc<str>,
-    /// The highest severity since the alarm was raised.
-    peak: Severity,
-}
+pub(crate) struct ActiveAlarms(Arc<Mutex<BTreeMap<AlarmName, Arc<str>>>>);
 
 impl ActiveAlarms {
     /// Whether the alarm is raised, with this message.
     pub(crate) fn contains(&self, name: AlarmName, message: &str) -> bool {
-        self.lock().get(&name).is_some_and(|active| *active.message == *message)
+        self.lock().get(&name).is_some_and(|reported| **reported == *message)
     }
 
-    /// Records a new alarm, or a new severity of an active one. Returns the alarm's highest severity so far.
-    fn raise(&self, name: AlarmName, message: Arc<str>) -> Severity {
+    fn record(&self, AlarmNotification { name, message, has_ended, .. }: &AlarmNotification) {
         let mut alarms = self.lock();
-        let earlier = name.other_severities().filter_map(|other| alarms.remove(&other));
-        // The most urgent severity sorts first.
-        let peak = earlier.map(|it| it.peak).fold(name.severity(), Severity::min);
-
-        alarms.insert(name, ActiveAlarm { message, peak });
-        peak
+        for earlier in name.other_severities().chain([*name]) {
+            alarms.remove(&earlier);
+        }
+        alarms.extend((!has_ended).then(|| (*name, Arc::clone(message))));
     }
 
-    fn clear(&self, name: AlarmName) -> ActiveAlarm {
-        let unknown = || ActiveAlarm { message: "".into(), peak: name.severity() };
-        self.lock().remove(&name).unwrap_or_else(unknown)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<AlarmName, ActiveAlarm>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<AlarmName, Arc<str>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -65,9 +51,7 @@ impl EventFeed {
     pub(crate) fn observe(&self, at: SystemTime, event: &Event) {
         let is_relevant = matches!(
             event.kind,
-            EventKind::AlarmRaised { .. }
-                | EventKind::AlarmCleared { .. }
-                | EventKind::FailoverFinished(_)
+            EventKind::FailoverFinished(_)
                 | EventKind::FailoverIncomplete(_)
                 | EventKind::DrillStarted { .. }
                 | EventKind::DrillFinished { .. }
@@ -80,15 +64,30 @@ impl EventFeed {
 
 pub(super) fn spawn(
     webhooks: Arc<Webhooks>,
+    mut due: mpsc::Receiver<(SystemTime, AlarmNotification)>,
     alarms: ActiveAlarms,
     names: watch::Receiver<Arc<Names>>,
     state_directory: PathBuf,
 ) -> (EventFeed, JoinHandle<()>) {
     let (feed, mut events) = mpsc::channel::<(SystemTime, Event)>(FEED_CAPACITY);
-    let mut translator = Translator { alarms, names, drill: None, reported: BTreeMap::new() };
+    let mut translator = Translator { names, drill: None, reported: BTreeMap::new() };
 
     let task = tokio::spawn(async move {
-        while let Some((at, mut event)) = events.recv().await {
+        loop {
+            // Alarms go first, so that none is left behind when the feed closes.
+            let (at, mut event) = tokio::select! {
+                biased;
+                Some((at, alarm)) = due.recv() => {
+                    alarms.record(&alarm);
+                    webhooks.notify(translator.translate_alarm(at, &alarm));
+                    continue;
+                }
+                event = events.recv() => match event {
+                    Some(event) => event,
+                    None => return,
+                },
+            };
+
             if let EventKind::FailoverFinished(failover) | EventKind::FailoverIncomplete(failover) =
                 &mut event.kind
                 && failover.from.is_none()
@@ -119,7 +118,6 @@ async fn recorded_predecessor(
 }
 
 struct Translator {
-    alarms: ActiveAlarms,
     names: watch::Receiver<Arc<Names>>,
     /// The drill in progress.
     drill: Option<Drill>,
@@ -129,59 +127,71 @@ struct Translator {
 
 impl Translator {
     fn translate(&mut self, at: SystemTime, event: &Event) -> Option<Notification> {
-        let names = Arc::clone(&self.names.borrow());
+        if let EventKind::DrillStarted { drill, .. } = &event.kind {
+            self.drill = Some(*drill);
+        } else if matches!(event.kind, EventKind::DrillFinished { .. }) {
+            self.drill = None;
+        }
 
-        let (kind, alarm, (text, fields)) = if let EventKind::AlarmRaised { name, message } =
+        let (EventKind::FailoverFinished(failover) | EventKind::FailoverIncomplete(failover)) =
             &event.kind
-        {
-            let peak = self.alarms.raise(*name, Arc::clone(message));
-            let label = name.severity().as_str().to_uppercase();
-            ("alarm-raised", Some((*name, peak)), describe_alarm(&label, *name, message, &names))
-        } else if let EventKind::AlarmCleared { name } = &event.kind {
-            let ActiveAlarm { message, peak } = self.alarms.clear(*name);
-            (
-                "alarm-cleared",
-                Some((*name, peak)),
-                describe_alarm("CLEARED", *name, &message, &names),
-            )
-        } else if let EventKind::FailoverFinished(failover)
-        | EventKind::FailoverIncomplete(failover) = &event.kind
-        {
-            if self.reported.insert(failover.group, failover.term) == Some(failover.term) {
-                return None;
-            }
-            ("failover", None, describe_failover(failover, &names)?)
-        } else {
-            if let EventKind::DrillStarted { drill, .. } = &event.kind {
-                self.drill = Some(*drill);
-            } else if matches!(event.kind, EventKind::DrillFinished { .. }) {
-                self.drill = None;
-            }
+        else {
             return None;
         };
+        if self.reported.insert(failover.group, failover.term) == Some(failover.term) {
+            return None;
+        }
 
-        let mut fields = fields.as_object().cloned().unwrap_or_default();
-        fields.retain(|_, value| !value.is_null());
-        let (alarm, peak_severity) = alarm.unzip();
+        let names = Arc::clone(&self.names.borrow());
+        let (text, fields) = describe_failover(failover, &names)?;
         Some(Notification {
-            event: kind,
-            at: jiff::Timestamp::try_from(at).unwrap_or_default(),
-            cluster: names.cluster.clone(),
-            node: names.my_name().to_owned(),
-            alarm,
-            peak_severity,
             drill: self.drill,
-            text,
-            fields,
+            ..notification("failover", at, text, &fields, &names)
         })
+    }
+
+    fn translate_alarm(&self, at: SystemTime, alarm: &AlarmNotification) -> Notification {
+        let AlarmNotification { name, message, peak, has_ended, drill } = alarm;
+        let (event, label) = match has_ended {
+            true => ("alarm-cleared", "CLEARED".to_owned()),
+            false => ("alarm-raised", name.severity().as_str().to_uppercase()),
+        };
+
+        let names = Arc::clone(&self.names.borrow());
+        let group = name.group().map(|group| names.group(group));
+        let of_group = group.map(|group| format!(" (group {group})")).unwrap_or_default();
+        let text = format!("{label} {}{of_group}: {message}", name.as_str());
+        let fields = json!({"group": group, "message": message});
+
+        Notification {
+            alarm: Some(*name),
+            peak_severity: Some(*peak),
+            drill: *drill,
+            ..notification(event, at, text, &fields, &names)
+        }
     }
 }
 
-fn describe_alarm(label: &str, name: AlarmName, message: &str, names: &Names) -> (String, Value) {
-    let group = name.group().map(|group| names.group(group));
-    let of_group = group.map(|group| format!(" (group {group})")).unwrap_or_default();
-    let text = format!("{label} {}{of_group}: {message}", name.as_str());
-    (text, json!({"group": group, "message": message}))
+fn notification(
+    event: &'static str,
+    at: SystemTime,
+    text: String,
+    fields: &Value,
+    names: &Names,
+) -> Notification {
+    let mut fields = fields.as_object().cloned().unwrap_or_default();
+    fields.retain(|_, value| !value.is_null());
+    Notification {
+        event,
+        at: jiff::Timestamp::try_from(at).unwrap_or_default(),
+        cluster: names.cluster.clone(),
+        node: names.my_name().to_owned(),
+        alarm: None,
+        peak_severity: None,
+        drill: None,
+        text,
+        fields,
+    }
 }
 
 /// Only the new master emits this event, so a failover is reported once. The first election and the re-election of a
@@ -201,8 +211,12 @@ fn describe_failover(failover: &Failover, names: &Names) -> Option<(String, Valu
         "; INCOMPLETE: not every VIP is confirmed there, see `sudo vipward status`"
     };
 
+    let is_planned =
+        matches!(failover.cause, Some(Cause::Switchover | Cause::Preempt | Cause::Resigned));
+    let label = if is_planned { "SWITCHOVER" } else { "FAILOVER" };
+
     let text = format!(
-        "FAILOVER group {group} moved from {} to {to} (cause: {}){caveat}",
+        "{label} group {group} moved from {} to {to} (cause: {}){caveat}",
         from.unwrap_or("an unknown node"),
         cause.unwrap_or("unknown")
     );
@@ -213,7 +227,7 @@ fn describe_failover(failover: &Failover, names: &Names) -> Option<(String, Valu
 
 #[cfg(test)]
 mod tests {
-    use vipward_core::{BootId, Timestamp};
+    use vipward_core::{BootId, Severity, Timestamp};
     use vipward_test_support::sample_config::VALID_CONFIG;
 
     use super::*;
@@ -256,17 +270,32 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_former_page_reaches_the_receivers_of_pages() {
+    fn a_hook_is_retried_only_for_the_last_reported_severity_of_an_active_alarm() {
         let [page, ticket] =
             [Severity::Page, Severity::Ticket].map(|it| AlarmName::NoStandby(GroupId(0), it));
         let alarms = ActiveAlarms::default();
 
-        alarms.raise(page, "down".into());
-        assert_eq!(alarms.raise(ticket, "maintenance".into()), Severity::Page);
-        assert!(!alarms.contains(page, "down"));
-        assert_eq!(alarms.clear(ticket).peak, Severity::Page);
+        for (name, has_ended, expected) in [
+            (page, false, [true, false]),
+            (ticket, false, [false, true]),
+            (ticket, true, [false, false]),
+        ] {
+            let (message, peak) = ("down".into(), Severity::Page);
+            alarms.record(&AlarmNotification { name, message, peak, has_ended, drill: None });
+            assert_eq!([page, ticket].map(|name| alarms.contains(name, "down")), expected);
+        }
+    }
 
-        assert_eq!(alarms.raise(ticket, "maintenance".into()), Severity::Ticket);
+    #[test]
+    fn only_an_unplanned_move_is_called_a_failover() {
+        let config = vipward_config::parse(VALID_CONFIG, "vipward.toml").unwrap();
+        let names = crate::daemon::translate::names(&config, NodeId(0), BootId(1));
+
+        let planned = Cause::ALL.into_iter().filter(|cause| {
+            let moved = Failover { cause: Some(*cause), ..failover(2, Some(Duration::ZERO)) };
+            !describe_failover(&moved, &names).unwrap().0.to_lowercase().contains("failover")
+        });
+        assert_eq!(Vec::from_iter(planned), [Cause::Resigned, Cause::Switchover, Cause::Preempt]);
     }
 
     #[test]
@@ -274,8 +303,7 @@ mod tests {
         let config = vipward_config::parse(VALID_CONFIG, "vipward.toml").unwrap();
         let names = crate::daemon::translate::names(&config, NodeId(0), BootId(1));
         let (_names, names) = watch::channel(Arc::new(names));
-        let (alarms, reported) = Default::default();
-        let mut translator = Translator { alarms, names, drill: None, reported };
+        let mut translator = Translator { names, drill: None, reported: BTreeMap::new() };
 
         let verified = Some(Duration::ZERO);
         for (kind, complete) in [

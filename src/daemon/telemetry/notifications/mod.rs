@@ -4,15 +4,16 @@ mod dispatch;
 mod failures;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 pub(crate) use dispatch::{ActiveAlarms, EventFeed};
 pub(crate) use failures::{Failures, unusable_hooks};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::Config;
+use vipward_core::AlarmNotification;
 use vipward_host::webhooks::{DeliveryOutcome, Notification, WebhookObserver, Webhooks};
 
 use crate::daemon::lifecycle::start::Daemon;
@@ -30,8 +31,11 @@ pub(crate) struct Notifications {
 }
 
 impl Notifications {
-    /// Starts the subsystem. The feed takes the core's events.
-    pub(crate) fn spawn(daemon: &Daemon) -> (Self, EventFeed) {
+    /// Starts the subsystem. The feed takes the core's events, and `due` has the alarms that the core wants reported.
+    pub(crate) fn spawn(
+        daemon: &Daemon,
+        due: mpsc::Receiver<(SystemTime, AlarmNotification)>,
+    ) -> (Self, EventFeed) {
         let (context, config) = (&daemon.context, &daemon.identified.config);
         let (alarms, failures) = (ActiveAlarms::default(), Failures::default());
 
@@ -44,6 +48,7 @@ impl Notifications {
 
         let (feed, dispatcher) = dispatch::spawn(
             Arc::clone(&webhooks),
+            due,
             alarms.clone(),
             daemon.names.subscribe(),
             config.state.directory.clone(),

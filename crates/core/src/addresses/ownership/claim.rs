@@ -39,13 +39,14 @@ pub(crate) const FAILURES_BEFORE_HANDOVER: u32 = 5;
 const MAX_RELEASE_REFUSALS: u32 = 2;
 
 impl Ownership {
-    /// Whether this master's claim of a VIP fails so persistently that a different node should try.
-    pub(crate) fn claim_fails(&self, id: AddressId) -> bool {
+    /// Whether this master's claim of a VIP fails so persistently that a different node should try. `is_here` is whether
+    /// all load balancers last saw the VIP on this node (rule: last known owner).
+    pub(crate) fn claim_fails(&self, id: AddressId, is_here: bool) -> bool {
         let is_pending = |it: &&Address| matches!(it.plan, Plan::Claim { .. });
         let Some(address) = self.addresses.get(&id).filter(is_pending) else { return false };
         // A conditional claim must first read the current owner, so failed reads count as failures of the claim.
         let reader = self.readers.iter().find(|reader| reader.addresses.contains(&id));
-        let waits = address.observed.is_none() && !address.kind.is_released_by_node();
+        let waits = !is_here && address.observed.is_none() && !address.kind.is_released_by_node();
         let reads = reader.filter(|_| waits).map_or(0, |it| it.failures);
         address.denied || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER
     }
@@ -70,7 +71,24 @@ impl Ownership {
 
         self.addresses
             .values_mut()
-            .for_each(|address| address.last_holder = Some(Holder::Node(node)));
+            .for_each(|address| address.set_last_holder(Some(Holder::Node(node))));
+    }
+
+    /// The node on which this daemon itself last saw every cloud VIP.
+    pub(crate) fn last_owner(&self) -> Option<NodeId> {
+        let mut addresses = self.addresses.values().filter(|it| !it.is_announced()).peekable();
+        let Some(Holder::Node(node)) = addresses.peek()?.last_holder else { return None };
+
+        addresses
+            .all(|it| !it.is_holder_relayed && it.last_holder == Some(Holder::Node(node)))
+            .then_some(node)
+    }
+
+    /// Takes the peers' word for the owner of each VIP about which this daemon has learned nothing since its start.
+    #[fault(RestartForgetsOwner = ())]
+    pub(crate) fn adopt_owner(&mut self, owner: Option<NodeId>) {
+        let unknown = self.addresses.values_mut().filter(|address| address.is_holder_relayed);
+        unknown.for_each(|address| address.last_holder = owner.map(Holder::Node));
     }
 
     /// The owner of each cloud VIP, as last reported by the cloud or a master.
@@ -320,7 +338,7 @@ impl Ownership {
             CallOutcome::Ok(CallReply::Associated(association)) => {
                 address.known = OwnershipState::Owned(association.clone());
                 let holder = Holder::Node(cx.shared.config.me);
-                address.last_holder = Some(holder.clone());
+                address.set_last_holder(Some(holder.clone()));
                 address.observed =
                     Some((Some(Association { id: association.clone(), holder }), now));
                 address.plan = Plan::after_success();
@@ -346,7 +364,7 @@ impl Ownership {
             }
             CallOutcome::Ok(CallReply::Disassociated) => {
                 address.known = OwnershipState::NotOwned(None);
-                address.last_holder = None;
+                address.set_last_holder(None);
                 address.observed = Some((None, now));
                 address.failures = 0;
             }

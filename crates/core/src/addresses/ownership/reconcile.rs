@@ -198,7 +198,7 @@ impl Ownership {
 
         address.last_read_at = Some(began);
         address.has_elastic_ip = seen.has_elastic_ip;
-        address.last_holder = seen.association.as_ref().map(|it| it.holder.clone());
+        address.set_last_holder(seen.association.as_ref().map(|it| it.holder.clone()));
         let taken = address.taken_alarm_message(cx.shared, master);
         cx.alarm_after(AlarmName::AddressTaken(authority.group, id), Duration::ZERO, taken);
 

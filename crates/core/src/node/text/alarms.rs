@@ -2,6 +2,7 @@
 
 use crate::cluster::consistency::ConfigClass;
 use crate::cluster::shared::Shared;
+use crate::election::evacuation::EvacuationState;
 use crate::election::group::Group;
 use crate::election::prevention::StayReason;
 use crate::node::Node;
@@ -50,19 +51,28 @@ pub(crate) fn links_down(name: &str, silent: &[String]) -> String {
     )
 }
 
-/// The message about interruptions that the cloud has scheduled for this machine, if any. `serving` is the number of
-/// groups that the node serves, and `leaving` is whether a switchover is in progress.
-pub(crate) fn instance_event(shared: &Shared, serving: usize, leaving: bool) -> Option<String> {
+/// The message about interruptions that the cloud has scheduled for this machine, if any. `state` is that of the group
+/// that is furthest from leaving the machine.
+pub(crate) fn instance_event(shared: &Shared, state: Option<EvacuationState>) -> Option<String> {
     let announced = shared.notices.iter().map(|notice| notice.what.to_string());
     let announced = announced.collect::<Vec<_>>().join("; ");
-    let follows = match (shared.must_leave(), serving) {
+    let follows = match state {
         _ if shared.is_witness() => "no failover may be possible while this witness is down",
-        (true, 1..) if leaving => "its groups are switching over",
-        (true, 1..) => {
+        None if shared.must_leave() => "this node is not master of any group",
+        None => "until then, this node has the lowest rank in elections",
+        Some(EvacuationState::Moving) => "its groups are switching over",
+        Some(EvacuationState::Overridden) => {
+            "a group was switched over to this node after the notice, so it stays until 15 minutes before the event"
+        }
+        Some(EvacuationState::MovesExhausted) => {
+            "a group has reached `moves_per_hour`, which delays its switchover"
+        }
+        Some(EvacuationState::Retrying) => {
+            "its groups have not switched over yet, and will try again; see `sudo vipward events`"
+        }
+        Some(EvacuationState::NoSuccessor) => {
             "no standby can take over, so the service will go down with this machine; see `sudo vipward status`"
         }
-        (true, 0) => "this node is not master of any group",
-        (false, _) => "until then, this node has the lowest rank in elections",
     };
     (!announced.is_empty()).then(|| format!("{announced}; {follows}"))
 }

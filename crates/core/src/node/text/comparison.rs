@@ -43,6 +43,9 @@ impl Node {
             Defect::Port(_) => {
                 "open that port in the firewalls; list an intended difference in `site.ignore`"
             }
+            Defect::Termination => {
+                "stop and start that machine now, or replace it (docs/replace.md)"
+            }
             Defect::CertificateFile(_) => "copy that file, and reload the load balancer",
             Defect::Certificate(..) => {
                 "install the renewed certificate, and reload the load balancer"

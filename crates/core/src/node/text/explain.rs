@@ -364,7 +364,12 @@ impl Node {
         let is_master = self.master(group, self.shared.now) == Some(best);
         let when = if is_master { "after a failover, " } else { "" };
         let best = config.name(best);
+        let minutes = group.comparison.pause_left(self.shared.now).as_secs().div_ceil(60);
         match of_group.preempt {
+            true if minutes > 0 => format!(
+                "{when}the group fails back to {best} automatically, but not for {minutes} min, because errors have \
+                 moved it within the last hour (preempt = true)"
+            ),
             true => format!(
                 "{when}the group fails back to {best} automatically, once that node has ranked highest for {} \
                  (preempt = true)",

@@ -17,8 +17,8 @@ pub(crate) struct Local {
     pub(super) stopped: bool,
     /// The VIPs that have an active `KernelAddress` alarm.
     alarms: Vec<VipIndex>,
-    /// How many alarms the core raised while handling the current input, and how many alarm hooks it ran.
-    raised: u32,
+    /// How many alarms the core sent to the webhooks while handling the current input, and how many alarm hooks it ran.
+    pub(super) notified: u32,
     hooked: u32,
 }
 
@@ -114,7 +114,6 @@ impl Observer {
             EventKind::AlarmCleared { name } => (name, false),
             _ => return,
         };
-        local.raised += u32::from(raised);
         if let vipward_core::AlarmName::KernelAddress(group, address) = name {
             let place = (group.index(), address.index());
             local.alarms.retain(|known| *known != place);
@@ -124,11 +123,11 @@ impl Observer {
         }
     }
 
-    /// Checks at the end of a step that the hooks match the logged roles and alarms.
+    /// Checks at the end of a step that the hooks match the logged roles and the webhooks' alarms.
     pub(super) fn check_hooks(&mut self, node: usize) {
         let incarnation = &mut self.incarnations[node];
-        let (raised, hooked) = (incarnation.local.raised, incarnation.local.hooked);
-        (incarnation.local.raised, incarnation.local.hooked) = (0, 0);
+        let (notified, hooked) = (incarnation.local.notified, incarnation.local.hooked);
+        (incarnation.local.notified, incarnation.local.hooked) = (0, 0);
         let wrong = (0..GROUPS).find(|group| {
             !incarnation.local.fits(&incarnation.config, *group, incarnation.roles[*group])
         });
@@ -140,8 +139,8 @@ impl Observer {
                 format!("{who} is {role:?} in group {group}, and its last hook was {last:?}")
             });
         }
-        if raised != hooked {
-            self.violate("local", || format!("{who} raises {raised} alarms, hooks {hooked}"));
+        if notified != hooked {
+            self.violate("local", || format!("{who} sends {notified} alarms, hooks {hooked}"));
         }
     }
 

@@ -10,6 +10,7 @@ mod journal;
 mod lease;
 mod lists;
 mod local;
+mod notifications;
 mod promise;
 mod reserved_role;
 
@@ -107,6 +108,7 @@ pub(crate) struct Incarnation {
     /// The time of the node's last cloud call, and the rate limit's tokens left after that call.
     tokens: Option<(Nanos, f64)>,
     local: local::Local,
+    notifications: notifications::Notifications,
     eligibility: consistency::Eligibility,
     asked: arbiter::Requests,
 }
@@ -313,6 +315,7 @@ impl Observer {
                 self.kernel_requested(node, (group.index(), address.index()), *wanted);
             }
             Output::Hook(hook) => self.hook_run(node, hook),
+            Output::Notify(notification) => self.notified(node, at.real, notification),
             Output::Persist(durable) => {
                 let incarnation = &mut self.incarnations[node];
                 if !incarnation.has_list && durable.membership.is_some() {
@@ -459,6 +462,7 @@ impl Incarnation {
             calls: Vec::new(),
             tokens: None,
             local: local::Local::default(),
+            notifications: notifications::Notifications::default(),
             eligibility: consistency::Eligibility::new(Standing::Joining),
             asked: arbiter::Requests::default(),
         }

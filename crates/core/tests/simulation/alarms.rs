@@ -1,0 +1,109 @@
+//! Checks invariant I14: a lasting problem has an alarm, and one failure sends at most one page from each node.
+
+use vipward_core::{AlarmName, Finding, Severity, Verdict};
+
+use crate::clock::{MS, Nanos, SEC};
+use crate::coverage::Period;
+use crate::observer::letter;
+use crate::world::World;
+
+/// The longest delays of `not-serving` and `no-standby`, with a margin for slow clocks.
+const OUTAGE_BOUND: Nanos = 35 * SEC;
+const RISK_BOUND: Nanos = 130 * SEC;
+
+impl World {
+    /// EXEMPTION: I14. The checks run only with heartbeat intervals of at least 100 ms. Reason: They simulate minutes,
+    /// and the alarms' delays do not depend on the interval.
+    fn can_check_alarms(&self) -> bool {
+        self.plan.heartbeat >= 100 * MS
+    }
+
+    /// In a copy of a world whose faults are permanent, waits for an alarm about each `DOWN` and `AT RISK`.
+    pub(crate) fn check_lasting_problems(&mut self) {
+        let problems = self.unreported_problems();
+        if problems.is_empty() || !self.can_check_alarms() {
+            return;
+        }
+
+        let mut fork = self.clone();
+        fork.period = Period::Alarms;
+        let slack = 2 * self.plan.call_bound() + 4 * self.plan.longest_lease;
+        let mut lasting = problems;
+        while !lasting.is_empty() && fork.observer.violation.is_none() {
+            fork.run_for(self.plan.heartbeat);
+            let current = fork.unreported_problems();
+            lasting.retain(|problem| current.contains(problem));
+
+            let is_overdue =
+                |(.., bound): &&(usize, usize, Nanos)| fork.now > self.now + bound + slack;
+            if let Some((node, group, _)) = lasting.iter().find(is_overdue) {
+                fork.trace_status();
+                fork.observer.violate("I14", || {
+                    format!("no alarm reports the status of group {group} on {}", letter(*node))
+                });
+            }
+        }
+        self.adopt_violation(fork);
+    }
+
+    /// The node and group of each verdict that lacks its alarm, and how long that may last.
+    fn unreported_problems(&self) -> Vec<(usize, usize, Nanos)> {
+        let running = (0..self.plan.voters()).filter_map(|node| {
+            let (core, now) = self.core(node)?;
+            Some((node, core.status(now)))
+        });
+        let running: Vec<_> = running.collect();
+
+        let has_paged = running.iter().any(|(node, _)| self.observer.has_open_page(*node));
+        let reports_risk = |name: AlarmName| {
+            name.severity() == Severity::Page
+                || matches!(name, AlarmName::NoStandby(..) | AlarmName::Preflight)
+        };
+        let mut alarms = running.iter().flat_map(|(_, status)| &status.alarms);
+        let has_risk_alarm = alarms.any(|(name, ..)| reports_risk(*name));
+
+        let bound = |node: usize, verdict: &Verdict| {
+            let config = &self.hosts[node].config;
+            let balancers = config.members().filter_map(|it| config.priority(verdict.group, it));
+            match verdict.finding {
+                Finding::Down(_) if !has_paged => Some(OUTAGE_BOUND),
+                Finding::AtRisk { .. } if !has_risk_alarm && balancers.count() > 1 => {
+                    Some(RISK_BOUND)
+                }
+                _ => None,
+            }
+        };
+        let verdicts =
+            running.iter().flat_map(|(node, status)| status.verdict.iter().map(|it| (*node, it)));
+        verdicts
+            .filter_map(|(node, verdict)| {
+                Some((node, verdict.group.index(), bound(node, verdict)?))
+            })
+            .collect()
+    }
+
+    /// Counts the pages in a copy of the world in which the single failure that has just begun is permanent.
+    pub(crate) fn check_pages_of_failure(&mut self) {
+        if !self.can_check_alarms() || !self.plan.permanent_faults.is_empty() {
+            return;
+        }
+
+        let mut fork = self.clone();
+        fork.make_faults_permanent();
+        fork.period = Period::Alarms;
+        fork.run_for(OUTAGE_BOUND + 4 * self.plan.longest_lease);
+        fork.check_one_page_since(self.now);
+        fork.check_lasting_problems();
+        self.adopt_violation(fork);
+    }
+
+    pub(crate) fn check_one_page_since(&mut self, since: Nanos) {
+        for node in 0..self.plan.voters() {
+            let pages = self.observer.pages_since(node, since);
+            if pages.len() > 1 {
+                self.observer
+                    .violate("I14", || format!("{} sent {pages:?} for one incident", letter(node)));
+            }
+        }
+    }
+}
