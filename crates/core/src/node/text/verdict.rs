@@ -151,7 +151,13 @@ impl Node {
 
         // A changed arbiter also causes a quarantine or a lack of quorum, whose usual remedies would not be enough.
         if self.shared.is_arbiter_unconfirmed() && self.shared.members.agreed {
-            if !advice.why.iter().any(|it| it.contains(UNCONFIRMED)) {
+            let lacks_only_arbiter = Some(Obstacle::NoMajority { missing: Vec::new() });
+            let is_named = matches!(finding, Finding::Down(_) | Finding::AtRisk { .. })
+                && able.iter().any(|standby| {
+                    standby.obstacle == lacks_only_arbiter
+                        && Some(standby.node) != finding.served_by()
+                });
+            if !is_named {
                 advice.add_cause(UNCONFIRMED);
             }
             let place = if is_urgent { 0 } else { advice.remedy.len() };
