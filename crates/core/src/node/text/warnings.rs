@@ -120,7 +120,7 @@ impl Node {
         }
         let has_defect = |group: &Group| {
             let Some(master) = group.current_master(shared, shared.now) else { return false };
-            let mut standbys = group.standbys(shared, Some(master)).into_iter();
+            let mut standbys = group.standbys(shared, Some(master));
             standbys.any(|standby| shared.certificate_file_missing_on(standby, master).is_some())
         };
         if self.groups.iter().any(has_defect) {
