@@ -272,7 +272,7 @@ impl Group {
         });
         self.learn_elected(cx, Elected { term, node: me });
 
-        self.evacuation.note_election(cx.shared, cause);
+        self.evacuation.note_election(cause);
         self.collisions = 0;
         self.denied_for_better = false;
         self.record.is_needed = false;

@@ -22,7 +22,7 @@ pub(crate) struct Evacuation {
     attempted_at: Option<Timestamp>,
     /// When this node last resigned although `moves_per_hour` was exhausted. That is allowed once an hour.
     pub(super) over_budget_at: Option<Timestamp>,
-    /// Whether an operator moved the group here despite the present notices, for example to upgrade the peer.
+    /// Whether an operator has moved the group here since the last new notice, for example to upgrade the peer.
     is_overridden: bool,
 }
 
@@ -39,8 +39,8 @@ pub(crate) enum EvacuationState {
 
 impl Evacuation {
     /// Records why this node has become master.
-    pub(super) fn note_election(&mut self, shared: &Shared, cause: Cause) {
-        self.is_overridden = cause == Cause::Switchover && shared.must_leave();
+    pub(super) fn note_election(&mut self, cause: Cause) {
+        self.is_overridden = cause == Cause::Switchover;
     }
 
     /// An earlier switchover is no consent to a new notice.

@@ -63,9 +63,16 @@ impl Notifier {
         };
     }
 
-    /// Records that a group is served, so that its next outage is a new incident.
-    pub(super) fn end_outage(&mut self, group: GroupId, shared: &Shared) {
-        if !shared.alarms.keys().any(|name| name.unserved_group() == Some(group)) {
+    /// Ends the group's outage once it is served, so that the next one is a new incident. An outage that begins just after
+    /// a page has the same cause: a master that has lost its quorum keeps serving until its lease ends.
+    pub(super) fn note_service(&mut self, group: GroupId, is_served: bool, shared: &Shared) {
+        let has_just_paged = self.reported.iter().any(|(name, report)| {
+            is_page(*name) && shared.now.since(report.at) <= shared.lease() * 2
+        });
+
+        if !is_served {
+            self.paged_outages.extend(has_just_paged.then_some(group));
+        } else if !shared.alarms.keys().any(|name| name.unserved_group() == Some(group)) {
             self.paged_outages.remove(&group);
         }
     }
@@ -176,7 +183,9 @@ impl Node {
             }
 
             if is_page(name) {
-                let unserved = self.groups.iter().filter(|group| !self.is_served(group, now));
+                let unserved = self.groups.iter().filter(|group| {
+                    !self.is_served(group, &self.assess(group, self.next(group, now), now))
+                });
                 let unserved = unserved.map(|group| group.id).chain(name.unserved_group());
                 self.notifier.paged_outages.extend(Vec::from_iter(unserved));
             }

@@ -68,9 +68,7 @@ impl Node {
 
             let ticket = AlarmName::NoStandby(group, Severity::Ticket);
             self.notifier.set_planned(ticket, risk.is_some_and(|it| it.is_planned));
-            if is_served {
-                self.notifier.end_outage(group, &self.shared);
-            }
+            self.notifier.note_service(group, is_served, &self.shared);
         }
     }
 
@@ -91,7 +89,7 @@ impl Node {
         };
 
         ServiceAlarms {
-            is_served: outage.is_none() && finding.served_by().is_some(),
+            is_served: self.is_served(group, &finding),
             outage: self.outage_delay(group, outage),
             risk,
         }

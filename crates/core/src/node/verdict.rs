@@ -70,10 +70,11 @@ impl Node {
         }
     }
 
-    /// Whether the group's verdict shows that its clients are served.
-    pub(super) fn is_served(&self, group: &Group, now: Timestamp) -> bool {
-        let holder = self.assess(group, self.next(group, now), now).served_by();
-        holder.is_some_and(|holder| self.site_outage(group, holder).is_none())
+    /// Whether a finding shows that clients are served, by a node whose daemon currently confirms that.
+    pub(super) fn is_served(&self, group: &Group, finding: &Finding) -> bool {
+        finding.served_by().is_some_and(|holder| {
+            self.shared.standing_of(holder).is_some() && self.site_outage(group, holder).is_none()
+        })
     }
 
     /// The outage that requests for the site show, although `holder` is otherwise able to serve.

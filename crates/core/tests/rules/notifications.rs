@@ -80,7 +80,7 @@ fn shared_outage_is_one_incident_until_the_standby_has_recovered_too() {
 fn outage_pages_although_the_node_has_just_paged_for_its_standby() {
     let mut net = checked_net();
     check(&mut net, &[B], false);
-    net.run(SECOND * 20);
+    net.run(SECOND * 30);
     check(&mut net, &[A], false);
     net.run(SECOND * 20);
 
