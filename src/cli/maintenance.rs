@@ -123,6 +123,7 @@ impl Drain<'_> {
                 let has_settled = now >= *self.zero_since.get_or_insert(now) + SETTLING_TIME;
                 return Ok(if has_settled { Progress::Done } else { Progress::Settling });
             }
+            Connections::Open(1) => format!("{node} still serves 1 connection"),
             Connections::Open(count) => format!("{node} still serves {count} connections"),
             Connections::Unknown => {
                 format!("it is unknown whether {node} still serves connections")

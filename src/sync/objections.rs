@@ -8,8 +8,7 @@ use super::balancer::running_instance;
 use super::settings::LocalFile;
 use crate::site::{file_list, may_need_reload};
 
-const OVERRULE: &str =
-    "to copy the files anyway, run `sudo vipward sync` on a terminal, without --yes";
+const OVERRULE: &str = "to copy the files anyway, repeat the command on a terminal, without --yes";
 
 /// Who has accepted the changes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

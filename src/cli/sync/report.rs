@@ -62,7 +62,7 @@ impl Report {
         }
 
         confirm(&match args.undo {
-            true => format!("Undo the last sync on {} with these changes?", self.node),
+            true => format!("Undo the last successful sync on {} with these changes?", self.node),
             false => format!("Apply these changes from {} to {}?", self.from, self.node),
         })?;
         if needs_second {

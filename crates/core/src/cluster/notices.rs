@@ -79,11 +79,11 @@ impl Shared {
     }
 
     /// Whether, given the cloud's scheduled stops and restarts, `node` will outlast this machine by enough to justify a
-    /// switchover.
+    /// switchover. Just before the interruption, a few minutes are enough, because staying would cause an outage.
     pub(crate) fn outlasts_this(&self, node: NodeId) -> bool {
+        let gain =
+            if self.is_interruption_near() { URGENT_NOTICE_THRESHOLD } else { MIN_LIFETIME_GAIN };
         let other = self.live_beat(node).and_then(|beat| beat.leaves_in);
-        other.is_none_or(|other| {
-            self.leaves_in().is_some_and(|own| other >= own + MIN_LIFETIME_GAIN)
-        })
+        other.is_none_or(|other| self.leaves_in().is_some_and(|own| other >= own + gain))
     }
 }

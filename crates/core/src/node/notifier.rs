@@ -149,7 +149,8 @@ impl Notifier {
         peak
     }
 
-    /// Removes the reports of the alarms that have ended. A page remains until its incident is over.
+    /// Removes the reports of the alarms that have ended. A page remains until its incident is over, and while an outage
+    /// of its group hides it. A stopping daemon reports no end, because it loses its alarms together with its role.
     #[fault(PageEndsBeforeIncident: incident_lasts = false)]
     fn take_ended(&mut self, shared: &Shared) -> Vec<(AlarmName, Report)> {
         let is_recent =
@@ -158,8 +159,11 @@ impl Notifier {
             || is_recent && shared.delayed_alarms.keys().copied().any(is_page);
 
         let has_ended = |name: &AlarmName, report: &mut Report| {
+            let mut outages = shared.alarms.keys().filter_map(|alarm| alarm.unserved_group());
+            let is_hidden = outages.any(|group| name.group() == Some(group));
             report.ended_at.is_some()
-                && !(is_page(*name) && incident_lasts)
+                && shared.stopping.is_none()
+                && !(is_page(*name) && (incident_lasts || is_hidden))
                 && !name.other_severities().any(|other| shared.alarms.contains_key(&other))
         };
         self.reported.extract_if(.., has_ended).collect()

@@ -73,8 +73,8 @@ fn instance_at_risk_notice_lowers_election_rank_but_moves_nothing() {
 }
 
 #[test]
-fn terminating_master_hands_over_only_if_standby_instance_outlives_it_by_an_hour() {
-    for (later, expected) in [(MINUTE * 50, A), (MINUTE * 70, B)] {
+fn terminating_master_hands_over_only_if_standby_instance_outlives_it_by_fifteen_minutes() {
+    for (later, expected) in [(MINUTE * 10, A), (MINUTE * 20, B), (MINUTE * 70, B)] {
         let mut net = Net::settled();
         net.input(B, announced(&net, NoticeKind::Ends, MINUTE * 10 + later));
         net.run(H * 5);

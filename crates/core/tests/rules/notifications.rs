@@ -84,8 +84,20 @@ fn outage_pages_although_the_node_has_just_paged_for_its_standby() {
     check(&mut net, &[A], false);
     net.run(SECOND * 20);
 
-    let pages = chat(&net, A).into_iter().filter(|line| line.starts_with("page"));
-    assert_eq!(Vec::from_iter(pages), ["page no-standby", "page not-serving"]);
+    assert_eq!(chat(&net, A), ["page no-standby", "page not-serving"]);
+
+    check(&mut net, &[A], true);
+    net.run(MINUTE);
+    assert_eq!(chat(&net, A)[2..], ["cleared not-serving"]);
+}
+
+#[test]
+fn stopping_master_does_not_report_the_end_of_its_page() {
+    let mut net = checked_net();
+    check(&mut net, &[B], false);
+    net.run(MINUTE);
+    net.stop(A);
+    assert_eq!(chat(&net, A), ["page no-standby"]);
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl Node {
                 "open that port in the firewalls; list an intended difference in `site.ignore`"
             }
             Defect::Termination => {
-                "stop and start that machine now, or replace it (docs/replace.md)"
+                "`sudo vipward status` shows the notice; do not stop that machine while the other has a notice too"
             }
             Defect::CertificateFile(_) => "copy that file, and reload the load balancer",
             Defect::Certificate(..) => {

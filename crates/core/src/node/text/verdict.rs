@@ -370,7 +370,10 @@ impl Node {
                 self.on_errors(group, *holder, advice);
                 self.on_unable(group, able, Some(*holder), advice);
             }
-            Outage::SiteFails { holder } => self.on_site_failure(group, *holder, advice),
+            Outage::SiteFails { holder } => {
+                self.on_site_failure(group, *holder, advice);
+                self.on_unable(group, able, Some(*holder), advice);
+            }
             Outage::NotForwarding { holder } => {
                 let own =
                     self.shared.forwarding(group.id).filter(|_| *holder == self.shared.config.me);
