@@ -72,6 +72,8 @@ fn a_refused_reload_fails_with_the_reason_and_changes_nothing() {
         assert!(has_alarm(&cluster), "{reason}");
         assert_eq!(priority(&cluster), before);
 
+        // The daemon would clear the alarm by itself if the file had exactly the active text again.
+        cluster.plan.config += &format!("\n# {reason}\n");
         edit(&mut cluster, new, old);
         cluster.ask(0, &["reload", "--dry-run"]).exits(0);
         assert!(has_alarm(&cluster), "{reason}");

@@ -251,7 +251,7 @@ fn check_fails_if_a_fatal_check_or_the_comparison_cannot_work() {
             ),
             (
                 format!("{before_files}files = ['ROOT/passwd']"),
-                "error: nginx parses ROOT/conf/main",
+                "error: consistency-ineffective: nginx parses ROOT/conf/main",
             ),
             (format!("{before_files}files = ['ROOT/absent']"), "`files` matches no file"),
         ] {
