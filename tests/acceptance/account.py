@@ -119,8 +119,21 @@ class Account:
             done = subprocess.run(["bash", "-ec", text], env=self.environment(), capture_output=True, text=True)
         demand(done.returncode == 0, f"these commands have failed:\n{text}\n{done.stderr}")
 
-    def run_script(self, path, *options, answers="", code=0, on_change=lambda *_: None, is_fast=False, on=INTERNET):
-        """Runs the script in a network namespace. Returns its output, and the calls that changed something."""
+    def run_script(
+        self,
+        path,
+        *options,
+        answers="",
+        code=0,
+        on_change=lambda *_: None,
+        on_question=None,
+        is_fast=False,
+        on=INTERNET,
+    ):
+        """Runs the script in a network namespace. Returns its output, and the calls that changed something.
+
+        `on_question` runs while the first question is open.
+        """
         changes = []
 
         def observe(action):
@@ -142,7 +155,13 @@ class Account:
                 text=True,
                 start_new_session=True,
             )
-        output = process.communicate(answers, timeout=600)[0]
+        start = b""
+        while on_question and (chunk := os.read(process.stdout.fileno(), 4096)):
+            start += chunk
+            if b"[y/N]" in start:
+                on_question()
+                break
+        output = start.decode() + process.communicate(answers, timeout=600)[0]
 
         with (self.lab.logs / "prepare-aws.log").open("a") as log:
             log.write(f"$ bash {path.name} {' '.join(options)}\n{output}\n")

@@ -346,6 +346,52 @@ def the_script_does_not_take_the_vip_from_a_new_master(lab):
             demand(public["10.0.2.20"] == VIP and "10.0.1.10" in public, f"the addresses are {public}")
 
 
+def a_late_answer_does_not_disturb_a_finished_swap(lab):
+    def swap():
+        account.associate(account.allocation, "lb-a", "10.0.1.20")
+        account.associate(own, "lb-a")
+        account.wait_for_network()
+
+    def undo():
+        account.disassociate(own)
+        account.associate(account.allocation, "lb-a")
+        account.wait_for_network()
+
+    with existing_account(lab) as account, serving_site(account):
+        script = live_site_script(account)
+        output, _ = account.run_script(script, answers="y\nn\n", code=1)
+        own = account.allocation_of(re.search(r"will come from ([\d.]+\d)", flat(output))[1])
+        late = {"answers": "y\n", "code": 1, "expected": "has moved meanwhile", "is_fast": True}
+
+        require_no_change(account, script, on_question=swap, **late)
+        require_swapped(account)
+        require_no_change(account, script, "--undo", on_question=undo, **late)
+        demand(account.public_ips() == {"10.0.1.10": VIP, "10.0.2.10": PEER_IP}, str(account.public_ips()))
+
+
+def the_undoing_restores_a_free_vip_and_spares_a_role_in_use(lab):
+    def require_role_spared():
+        output, _ = account.run_script(script, "--undo", "lb-a")
+        demand("aws iam" not in output and f"The role {ROLE}," in flat(output), output)
+
+    with existing_account(lab) as account:
+        iam, script = account.iam, live_site_script(account)
+        account.run_script(script, "--yes", code=1)
+        account.disassociate(account.allocation)
+        output, _ = account.run_script(script, "--undo", "lb-a", code=1)
+        account.run_commands(re.search("^  aws .*", output, re.M)[0])
+        demand(account.public_ips()["10.0.1.10"] == VIP, str(account.public_ips()))
+
+        document = script.with_name("iam-policy.json").read_text()
+        iam.put_role_policy(RoleName=ROLE, PolicyName="backups", PolicyDocument=document)
+        require_role_spared()
+        iam.delete_role_policy(RoleName=ROLE, PolicyName="backups")
+
+        iam.create_instance_profile(InstanceProfileName="servers")
+        iam.add_role_to_instance_profile(InstanceProfileName="servers", RoleName=ROLE)
+        require_role_spared()
+
+
 def the_script_keeps_a_shared_role_and_admits_a_witness(lab):
     with existing_account(lab) as account:
         for name, address in (("second", "10.0.1.11"), ("witness", "10.0.3.10"), ("backend", "10.0.3.11")):
@@ -473,6 +519,8 @@ RELEASE = [
     the_script_gives_each_node_a_way_to_the_api,
     the_script_detects_a_change_that_aws_has_ignored,
     a_policy_for_a_different_region_does_not_count,
+    a_late_answer_does_not_disturb_a_finished_swap,
+    the_undoing_restores_a_free_vip_and_spares_a_role_in_use,
     the_script_does_not_take_the_vip_from_a_new_master,
     the_script_keeps_a_shared_role_and_admits_a_witness,
     the_script_creates_routes_and_asks_separately_for_return_routes,

@@ -11,6 +11,7 @@ import aws_script  # noqa: E402
 import live_site  # noqa: E402
 import rollouts  # noqa: E402
 import scenarios  # noqa: E402
+import site_checks  # noqa: E402
 import swap_faults  # noqa: E402
 import three_pages  # noqa: E402
 from cloud import client  # noqa: E402
@@ -39,14 +40,22 @@ def main() -> int:
     share, arguments = int(sys.argv[1]), sys.argv[2:]
     known = {
         test.__name__: test
-        for tests in (*scenarios.FULL, rollouts.ALL, aws_script.ALL, live_site.ALL, three_pages.ALL, swap_faults.ALL)
+        for tests in (
+            *scenarios.FULL,
+            rollouts.ALL,
+            aws_script.ALL,
+            live_site.ALL,
+            three_pages.ALL,
+            swap_faults.ALL,
+            site_checks.ALL,
+        )
         for test in tests
     }
     suites = {
         "": scenarios.SHORT,
         "--full": scenarios.FULL,
         "--rollout": [rollouts.ALL],
-        "--live-site": [live_site.ALL + three_pages.ALL + aws_script.RELEASE],
+        "--live-site": [live_site.ALL + three_pages.ALL + aws_script.RELEASE + site_checks.ALL],
         "--swap": [swap_faults.ALL],
     }
     suite = suites.get(" ".join(arguments))

@@ -595,8 +595,8 @@ list_elastic_ips() {
 elastic_ip() {
     local allocation ip place association owner
     while read -r allocation ip place association owner; do
-        # An address that has since been given to a different machine is no longer the node's.
-        among "${place%/*}" None "$owner" || owner=None
+        # An address that has since become a VIP, or been given to a different machine, is no longer the node's.
+        among "${place%/*}" None "$owner" && ! among "$allocation" "${vips[@]}" || owner=None
         among "$1" "$allocation" "$place" "$owner" || continue
         echo "$allocation $ip $place $association"
         return
@@ -613,6 +613,13 @@ current_binding() {
 }
 
 current_place() { current_binding "$1" | cut -d ' ' -f 1; }
+
+# current_occupant PLACE: prints the allocation ID of the address that EC2 shows there now, None, or `unknown`.
+current_occupant() {
+    local list
+    list=$(list_elastic_ips) || { echo unknown && return; }
+    elastic_ip "$1" "$list" | cut -d ' ' -f 1
+}
 
 # find_elastic_ip ALLOCATION [EXPECTED_IP]
 find_elastic_ip() {
@@ -797,49 +804,79 @@ can_connect() {
     [[ $result ]]
 }
 
+# fetch IP URL: describes the response of that IP, whichever host the URL names. A second line has a redirect's URL.
+# Digits and the nodes' names in the page do not count, because they mostly identify the time and the server.
+fetch() {
+    local output status type location target='' page name title=''
+    # A rate limit must not refuse the request.
+    sleep 1
+    output=$(curl -qsgk --noproxy '*' -m 5 --connect-to "::$1:" -w '\n%{redirect_url}\n%{http_code};%{content_type}' \
+        "$2" | LC_ALL=C tr -cd '\n -~' | tail -c 1000000)
+    IFS=';' read -r status type _ <<<"${output##*$'\n'}"
+    [[ $status == [1-5]?? ]] || return 0
+
+    output=${output%$'\n'*}
+    location=${output##*$'\n'} page=${output%$'\n'*}
+    [[ ! $location =~ ^[a-z]+://[^/?\;]* ]] || target=${BASH_REMATCH[0]}
+    for name in "${node_names[@]}"; do page=$(sed -E "s/${name//./\\.}//g" <<<"$page"); done
+    page=$(tr -d '0-9;\n' <<<"$page")
+    [[ ! $page =~ \<title\>([^\<]{1,60}) ]] || title=${BASH_REMATCH[1]}
+    printf " status %s; type '%s'; redirect '%s'; title '%s'; checksum %s;\n%s\n" "$status" "$type" "$target" \
+        "$title" "$(cksum <<<"$page" | cut -d ' ' -f 1)" "$location"
+}
+
 # request IP PORT/PROTOCOL VIP: describes the response, from its most general property to its most specific one. Each
-# property ends with a semicolon. Digits in the page do not count, because they are mostly times and addresses.
+# property ends with a semicolon. The result is a redirect only if it does not lead to a response of the same host.
 request() {
-    local port=${2%/*} protocol=${2#*/} output status type target page title=''
+    local port=${2%/*} protocol=${2#*/} host=${site_host:-$3} url first='' response
     can_connect "$1" "$port" || { echo 'no connection;' && return; }
     printf 'a connection;'
     if [[ $protocol == tcp ]] || ! command -v curl >/dev/null; then echo && return; fi
 
-    output=$(curl -qsgk --noproxy '*' -m 5 --connect-to "::$1:" -w '\n%{http_code};%{content_type};%{redirect_url}' \
-        "$protocol://${site_host:-$3}:$port/" | LC_ALL=C tr -cd '\n -~' | tail -c 1000000)
-    IFS=';' read -r status type <<<"${output##*$'\n'}"
-    [[ $status == [1-5]?? ]] || { echo && return; }
-
-    target=$(sed -nE 's|.*;([a-z]+://[^/?]*).*|\1|p' <<<";$type")
-    page=$(tr -d '0-9;\n' <<<"${output%$'\n'*}")
-    [[ ! $page =~ \<title\>([^\<]{1,60}) ]] || title=${BASH_REMATCH[1]}
-    printf " status %s; type '%s'; redirect '%s'; title '%s'; checksum %s;\n" "$status" "${type%%;*}" "$target" \
-        "$title" "$(cksum <<<"$page" | cut -d ' ' -f 1)"
+    url=$protocol://$host:$port/
+    for _ in 1 2 3 4 5; do
+        { IFS= read -r response && read -r url; } <<<"$(fetch "$1" "$url")" || url=''
+        [[ $response != ' status '[!3]* ]] || { echo "$response" && return; }
+        first=${first:-$response}
+        [[ ${url,,} =~ ^https?://"${host,,}"(:[0-9]+)?([/?]|$) ]] || break
+    done
+    echo "$first"
 }
 
 # observe_site VIP: prints a line for each port that accepts connections, with the properties that two responses share.
 observe_site() {
-    local port first second
+    local port first second shared status
     for port in "${site_ports[@]}"; do
         first=$(request "$1" "$port" "$1")
         [[ $first != 'no connection;' ]] || continue
-        second=$(request "$1" "$port" "$1")
-        while [[ $first != 'a connection;' && $second != "$first"* ]]; do first=${first%;*;}\;; done
-        echo "$port $first"
+        second=$(request "$1" "$port" "$1") shared=$first
+        while [[ $shared != 'a connection;' && $second != "$shared"* ]]; do shared=${shared%;*;}\;; done
+        # If the statuses differ, the better one counts, because a mere connection would pass any later error.
+        for status in 2.. 3.. 403; do
+            [[ $shared != 'a connection;' || ! $first$second =~ \ status\ $status\; ]] || shared+=${BASH_REMATCH[0]}
+        done
+        echo "$port $shared"
     done
 }
 
-# is_testable OBSERVATIONS: whether any port admits this machine.
-is_testable() { [[ $1 ]] && grep -qv 'status 403;' <<<"$1"; }
+# is_testable OBSERVATIONS: whether any port admits this machine. A redirect does not show that.
+is_testable() { [[ $1 ]] && grep -qvE 'status (403|3..);' <<<"$1"; }
+
+# without_checksum OBSERVATIONS
+without_checksum() { sed -E 's/ checksum [0-9]+;//' <<<"$1"; }
 
 # without_content OBSERVATIONS
-without_content() { sed -E 's/ checksum [0-9]+;//' <<<"$1"; }
+without_content() { without_checksum "$1" | sed -E "s/ title '[^;]*;//"; }
 
 # is_as_good RESPONSE EXPECTED IP PORT/PROTOCOL VIP: the response came from that IP.
 is_as_good() {
+    local current
     [[ $1 != "$2"* && ($2 != *'status 5'* || $1 != *'status '[23]*) ]] || return 0
+    [[ $3 != "$5" && $1 == *'status '[23]* ]] || return 1
+
     # The site itself may have changed since it was observed.
-    [[ $3 != "$5" && $1 == *'status '[23]* && $1 == "$(request "$5" "$4" "$5")" ]]
+    current=$(request "$5" "$4" "$5")
+    [[ $1 == "$current" || ($2 != *'; checksum '* && $(without_checksum "$1") == "$(without_checksum "$current")") ]]
 }
 
 # compare_site IP VIP OBSERVATIONS SECONDS: fails unless each port responds on the IP as it did on the VIP, or succeeds
@@ -899,7 +936,7 @@ test_after() {
 # plan_move DESCRIPTION VIP NAME COMMAND...: the move changes the public IP of that node. The command gets one more
 # argument, `tested` or `untested`.
 plan_move() {
-    local observations ports listener port
+    local observations ports listener port choice='choose the swap without a test, which --yes never does.'
     ! is_this_machine "$3" ||
         obstacle "This machine is $3, and would lose its connection to AWS in the middle of the swap. Run this script" \
             "in AWS CloudShell."
@@ -909,12 +946,17 @@ plan_move() {
     if is_testable "$observations"; then
         add_step swap "$1" "${@:4}" tested
         note "The swap's tests cover these TCP ports, which admit this machine:${ports% }."
-        command -v curl >/dev/null || note 'Without curl, the tests only connect, and cannot compare the responses.'
+        note_test_limits "$2" "$observations"
+    elif [[ $observations ]]; then
+        add_step swap "$1" "${@:4}" untested
+        note "The swap cannot be tested, because $2 responds to this machine only with status 403, or with redirects" \
+            "that the script cannot follow. That is normal if the site admits only a CDN, or has a different server" \
+            "name than ${site_host:-$2}. Admit this machine, or $choice"
     else
         add_step swap "$1" "${@:4}" untested
-        note "The swap cannot be tested, because $2 does not admit this machine on port ${site_ports[*]%/*}. That is" \
-            "normal if the site admits only a CDN. Admit this machine, or choose the swap without a test, which" \
-            "--yes never does."
+        note "The swap cannot be tested, because $2 accepts no connection from this machine on port" \
+            "${site_ports[*]%/*}. Check whether the site is down. If it is up, and admits only a CDN or certain" \
+            "clients, admit this machine, or $choice"
     fi
 
     for listener in "${primary_listeners[@]}"; do
@@ -923,6 +965,21 @@ plan_move() {
             note "Untested: $port. The swap takes the VIP from this listener, unless you have removed its IP address:" \
                 "${listener#* }"
     done
+}
+
+# note_test_limits VIP OBSERVATIONS
+note_test_limits() {
+    local port properties
+    command -v curl >/dev/null ||
+        { note 'Without curl, the tests only connect, and cannot compare the responses.' && return; }
+    while read -r port properties; do
+        case ${port#*/}:$properties in
+        tcp:*) ;;
+        *:'a connection;') note "The tests only connect to port ${port%/*}, which gives no consistent HTTP status." ;;
+        *'; status 3'*) note "Port ${port%/*} responds with a redirect that the tests compare, but cannot follow." ;;
+        *) note "The tests request only the server name ${site_host:-$1}. Check any other site yourself." ;;
+        esac
+    done <<<"$2"
 }
 
 # confirm_move tested|untested WARNING...
@@ -936,6 +993,12 @@ confirm_move() {
         printf '\nThe swap cannot be tested, so --yes does not make it.\n'
         return 1
     fi
+}
+
+# require_unmoved ALLOCATION PLACE: the plan may be old, because a question can stay open for any length of time.
+require_unmoved() {
+    [[ $(current_place "$1") == "$2" ]] ||
+        fail "$1 has moved meanwhile, or EC2 does not show it. Nothing was moved; run this script again."
 }
 
 # observe_before_move VIP tested|untested
@@ -957,11 +1020,13 @@ swap() {
     confirm_move "$4" "$2's outgoing traffic will come from $own_ip. Add that address to every allow-list that has" \
         "$vip before you answer. The swap ends all connections through $vip, including SSH sessions, and new ones can" \
         'fail for some seconds.' || return 1
+    require_unmoved "$1" "$primary"
     observations=$(observe_before_move "$vip" "$4") || exit
 
     if [[ $observations ]]; then
         problem=$(rehearse_swap "$own" "$own_ip" "$3" "$vip" "$observations" "$2")
     else
+        require_unmoved "$1" "$primary"
         problem=$(unbind_address "$own")
     fi || fail "$problem"$'\n'"$vip was not moved. Fix the cause, and run this script again. It reuses $own_ip" \
         "($own), which stays allocated."
@@ -973,10 +1038,13 @@ swap() {
 # rehearse_swap OWN OWN_IP PLACE VIP OBSERVATIONS NAME: tests the site through the node's own Elastic IP, and frees that
 # address again. Prints the cause of a failure.
 rehearse_swap() {
-    local deadline=$((SECONDS + api_seconds)) reply result=0
+    local deadline=$((SECONDS + api_seconds)) reply occupant result=0
     # Only a refused request is repeated. A duplicate that took effect after the swap would displace the VIP.
-    until AWS_MAX_ATTEMPTS=1 attempt ec2 associate-address --allocation-id "$1" --network-interface-id "${3%/*}" \
-        --private-ip-address "${3#*/}" --allow-reassociation; do
+    while occupant=$(current_occupant "$3") && [[ $occupant != "$1" ]]; do
+        [[ $occupant == None ]] ||
+            { echo "${3#*/} has a different Elastic IP now, or EC2 does not show that it is free." && return 1; }
+        ! AWS_MAX_ATTEMPTS=1 attempt ec2 associate-address --allocation-id "$1" --network-interface-id "${3%/*}" \
+            --private-ip-address "${3#*/}" --no-allow-reassociation || break
         [[ $reply =~ $not_yet_visible|$throttled && $SECONDS -lt $deadline ]] ||
             { echo "aws ec2 associate-address failed: $reply" && return 1; }
         sleep 2
@@ -987,6 +1055,8 @@ rehearse_swap() {
     done
 
     test_before "$2" "$4" "$5" "$6" "${3#*/}" || result=1
+    # A different run may have completed the swap, and the node then needs the address.
+    among "$(current_place "$1")" "$3" "$nowhere" unknown || { echo "$2 has moved during the test." && return 1; }
     unbind_address "$1" && return "$result"
 }
 
@@ -994,8 +1064,7 @@ rehearse_swap() {
 # Elastic IP that is on that address while the VIP is not, or None.
 move_vip() {
     local result=0 signal=''
-    [[ $(current_place "$2") == "$4" ]] ||
-        fail "$2 has moved meanwhile, or EC2 does not show it. Nothing was moved; run this script again."
+    require_unmoved "$2" "$4"
 
     echo 'Ctrl-C now waits for the end of the swap. If this session is lost and the site fails, restore it with:'
     print_restoration "$@"
@@ -1117,13 +1186,22 @@ plan_return() {
     read -r _ ip place _ <<<"$(elastic_ip "$1")"
     holder=$(node_at "$place")
     name=${chosen_node:-$holder}
-    [[ $holder ]] || { note "$ip is not on a load balancer, so it stays as it is." && return; }
+    if [[ $place == "$nowhere" && -z $name ]]; then
+        note "$ip is not associated, so it serves no clients. It stays as it is."
+        return
+    fi
+    [[ $holder || $place == "$nowhere" ]] || { note "$ip is not on a load balancer, so it stays as it is." && return; }
     if [[ $chosen_node ]] && ((${#vips[@]} > 1)); then
         obstacle 'A primary address takes only one Elastic IP. Omit the node, so that each VIP stays on its own.'
         return
     fi
 
     primary=$(primary_place "$name") || exit
+    [[ $place != "$nowhere" ]] ||
+        fail "$ip is not associated, so no client reaches the site. Stop vipward on every node, run this command," \
+            "which replaces any public IP of $name, and then run this script again:"$'\n'"$(
+                print_restoration "$name" "$1" None "$primary"
+            )"
     if [[ $place == "$primary" ]]; then
         keepers+=("$name")
     elif is_vip_at "$primary" || among "$name" "${keepers[@]}"; then
@@ -1152,9 +1230,12 @@ swap_back() {
     confirm_move "$4" "Stop vipward on every node before you answer. $2's outgoing traffic will come from $vip, which" \
         "must be in the allow-lists of the services that it calls. The swap ends all connections through $vip and to" \
         "$2, including SSH sessions, and new ones can fail for some seconds." || return 1
+    require_unmoved "$1" "$place"
+    [[ $(current_occupant "$primary") == "$own" ]] ||
+        fail "$2's public IP has changed meanwhile, or EC2 does not show it. Nothing was moved; run this script again."
     observations=$(observe_before_move "$vip" "$4") || exit
-    # A page may name the machine that has served it.
-    [[ ${place%/*} == "${primary%/*}" ]] || observations=$(without_content "$observations")
+    # A page may name the machine that has served it. The title still tells one site from another.
+    [[ ${place%/*} == "${primary%/*}" ]] || observations=$(without_checksum "$observations")
 
     if [[ $3 != None ]]; then
         problem=$(test_before "$3" "$vip" "$observations" "$2" "${primary#*/}") ||
@@ -1171,7 +1252,9 @@ list_node_leftovers() {
     select_node "$1"
 
     read -r own own_ip place association <<<"$(elastic_ip "$interface")"
-    if [[ $own != None ]]; then
+    if ! among "$place" "$nowhere" "$interface/$primary_ip"; then
+        leftover "The Elastic IP $own_ip ($own), which was allocated for $1, but is now on ${place#*/}."
+    elif [[ $own != None ]]; then
         [[ $place == "$nowhere" ]] || deletions+=("  # The next two commands take the public IP $own_ip from $1.")
         [[ $place == "$nowhere" ]] || deletion ec2 disassociate-address --association-id "$association"
         deletion ec2 release-address --allocation-id "$own"
@@ -1197,13 +1280,21 @@ list_role_leftovers() {
 
     look_up iam list-role-policies --role-name "$role" --query PolicyNames
     for name in $reply; do
-        [[ ${name%+*} == "vipward-$cluster" ]] || continue
+        [[ ${name%+*} == "vipward-$cluster" ]] || { is_shared=yes && continue; }
         document=$(regional_policy "$role" "$name") || exit
         if [[ $document ]]; then policies+=("$name"); else is_shared=yes; fi
     done
     others=$(other_role_members "$role") || exit
+    look_up iam list-attached-role-policies --role-name "$role" --query 'AttachedPolicies[].PolicyName'
+    [[ -z $reply ]] || is_shared=yes
+    # This script creates only the instance profile that has the role's name.
+    look_up iam list-instance-profiles-for-role --role-name "$role" --query 'InstanceProfiles[].InstanceProfileName'
+    [[ $reply == "$(own_role)" ]] || is_shared=yes
+
     look_up iam get-role --role-name "$role" --query "Role.Tags[?Key=='$cluster_tag'].Value | [0]"
     if [[ $reply != "$cluster" || $others || $is_shared ]]; then
+        [[ $reply != "$cluster" ]] ||
+            leftover "The role $role, which has this script's tag, but also other policies, profiles or instances."
         ((${#policies[@]} == 0)) ||
             leftover "The policy ${policies[*]} of the role $role${others:+, which $others also has}."
         return
@@ -1226,7 +1317,7 @@ list_role_leftovers() {
 list_orphaned_addresses() {
     local allocation ip place owner
     while read -r allocation ip place _ owner; do
-        [[ $owner != eni-* || $place != "$nowhere" ]] || select_interface "$owner" ||
+        [[ $owner != eni-* || $place != "$nowhere" ]] || select_interface "$owner" || among "$allocation" "${vips[@]}" ||
             leftover "The unused Elastic IP $ip ($allocation), which was allocated for $owner," \
                 "perhaps of a different cluster."
     done <<<"$elastic_ips"
@@ -1319,6 +1410,7 @@ if ((${#commands[@]} > 0)); then
     if [[ -z $is_complete ]]; then
         read_interfaces
         print_ssh_addresses
+        [[ $mode != yes ]] || fail 'the swap was skipped; make the site testable, or run this script without --yes'
         fail 'some changes were declined; run this script again to make them'
     fi
     verify
@@ -1339,4 +1431,6 @@ if [[ -z $is_undo ]]; then
     printf '\nAWS is prepared for the cluster %s.\n' "$cluster"
 elif ((${#keepers[@]} > 0)); then
     printf '\nThe Elastic IP is on the primary address of %s, where it needs no daemon.\n' "${keepers[*]}"
+    paragraph '' 'vipward must be stopped on every node, because a daemon can move the Elastic IP again. If one was' \
+        'still running, stop it, and run this script with --undo again.'
 fi
