@@ -151,7 +151,7 @@ def later_haproxy_limit(limit: list[str], site: Site) -> None:
             lambda: site.status(site.machines["witness"])["groups"][0]["probe"]["state"] == "passing",
         )
         site.deploy(write(limit))
-        wait("the warning to return", lambda: site.status(site.balancers[0])["site_warnings"])
+        wait("the warning to return", lambda: site.status(site.first)["site_warnings"])
     site.require_failover(sensitive.gets_page)
 
 
