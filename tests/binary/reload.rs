@@ -72,7 +72,7 @@ fn a_refused_reload_fails_with_the_reason_and_changes_nothing() {
         assert!(has_alarm(&cluster), "{reason}");
         assert_eq!(priority(&cluster), before);
 
-        // The daemon would clear the alarm by itself if the file had exactly the active text again.
+        // The daemon would clear the alarm automatically if the file matched the active text again.
         cluster.plan.config += &format!("\n# {reason}\n");
         edit(&mut cluster, new, old);
         cluster.ask(0, &["reload", "--dry-run"]).exits(0);

@@ -124,6 +124,9 @@ impl Observer {
     }
 
     /// Checks at the end of a step that the hooks match the logged roles and the webhooks' alarms.
+    ///
+    /// EXEMPTION: I14. A raised alarm needs no hook unless the webhooks get it too. Reason: The core withholds some alarms
+    /// from both. See the rules "quiet ticket" and "one page".
     pub(super) fn check_hooks(&mut self, node: usize) {
         let incarnation = &mut self.incarnations[node];
         let (notified, hooked) = (incarnation.local.notified, incarnation.local.hooked);
