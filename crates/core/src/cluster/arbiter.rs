@@ -12,16 +12,23 @@ use crate::protocol::arbiter::arbiter_delay;
 use crate::protocol::types::{GroupId, NodeId, Timestamp};
 use crate::protocol::voters::Voters;
 
-/// How many times per arbiter lease a node reads a record that it is watching.
-const READS_PER_LEASE: u32 = 5;
+/// For how long a slow request to the storage lengthens the leases that a node writes.
+const SLOW_REQUEST_MEMORY: Duration = Duration::from_secs(600);
+
+/// The slowest recent request for a group's record.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(crate) struct SlowRequest {
+    took: Duration,
+    ended_at: Timestamp,
+}
 
 impl Shared {
     pub(crate) fn my_name(&self) -> &str {
         self.config.name(self.config.me)
     }
 
-    /// How long the arbiter's vote for one node excludes all others. At least the normal lease, because a master could
-    /// not act on a shorter one.
+    /// The length to which a lease in the arbiter's record grows. At least the normal lease, because a master could not
+    /// act on a shorter one.
     pub(crate) fn arbiter_lease(&self) -> Duration {
         self.config.arbiter.map_or(Duration::ZERO, |arbiter| arbiter.lease.max(self.lease()))
     }
@@ -123,9 +130,22 @@ impl Shared {
         self.is_reachable_within(voter, self.arbiter_delay())
     }
 
-    /// The pause between two reads of a record that this node is watching.
-    pub(crate) fn arbiter_poll_interval(&self) -> Duration {
-        self.arbiter_lease() / READS_PER_LEASE
+    /// Records the duration of a request for a group's record. An unanswered request counts with its whole timeout.
+    pub(crate) fn note_arbiter_request(&mut self, took: Duration) {
+        if self.slow_request_time().is_none_or(|slowest| took >= slowest) {
+            self.slow_arbiter_request = Some(SlowRequest { took, ended_at: self.now });
+        }
+    }
+
+    /// How long a write to the storage may take, judging by the self-test and by recent requests. `None` until a
+    /// self-test has measured a write.
+    pub(crate) fn slowest_arbiter_request(&self) -> Option<Duration> {
+        Some(self.arbiter_write_time?.max(self.slow_request_time().unwrap_or_default()))
+    }
+
+    fn slow_request_time(&self) -> Option<Duration> {
+        let request = self.slow_arbiter_request?;
+        (self.now.since(request.ended_at) < SLOW_REQUEST_MEMORY).then_some(request.took)
     }
 
     /// The timeout of one request to the arbiter's storage. The write that acquires the vote and the write that renews it

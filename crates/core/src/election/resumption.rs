@@ -154,7 +154,7 @@ impl Group {
         let election_timer = shared.lease() + shared.interval();
         free_since
             + election_timer
-            + shared.arbiter_poll_interval()
+            + self.record.poll_interval(shared)
             + self.record.request_time * TAKEOVER_REQUESTS
     }
 

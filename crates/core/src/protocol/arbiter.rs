@@ -20,7 +20,7 @@ use crate::protocol::voters::Voters;
 /// The part of `[arbiter]` that the core needs.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct ArbiterConfig {
-    /// How long a node that has acquired the arbiter's record keeps all other nodes from acquiring it.
+    /// The longest time for which a write to the arbiter's record keeps all other nodes from acquiring it.
     pub lease: Duration,
     /// The digest of the settings that determine where the records are stored.
     pub location: Digest,

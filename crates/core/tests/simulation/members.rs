@@ -398,15 +398,7 @@ impl World {
         };
 
         let again = self.now + self.rng.between(self.plan.heartbeat, 4 * self.plan.lease);
-        if self.plan.storage.is_some() && self.reaches_storage(node) {
-            // Simulate a successful result of the daemon's periodic test of the arbiter's storage.
-            let incarnation = self.hosts[node].incarnation;
-            self.local(
-                node,
-                incarnation,
-                Input::ArbiterChecked { problem: None, write_time: None },
-            );
-        }
+        self.report_self_test(node);
 
         let mut needs_empty_disk = self.members.was_removed(node, next);
         let waits =

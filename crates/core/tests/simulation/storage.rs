@@ -160,6 +160,24 @@ impl World {
         self.local(node, incarnation, Input::Reload(config));
     }
 
+    /// Whether a node's current process treats the record's lease as release 0.6.0 does. A third of them do, so a
+    /// restart may be an upgrade or a downgrade (rule: brief lease).
+    fn has_fixed_lease(&self, node: usize) -> bool {
+        self.boots[node].last().is_some_and(|boot| boot.0.is_multiple_of(3))
+    }
+
+    /// Reports a successful self-test, if the storage answers. It measures the fastest possible write, so the first lease
+    /// is as short as it can be. Without that measurement, a node writes `arbiter.lease`, like release 0.6.0.
+    pub(crate) fn report_self_test(&mut self, node: usize) {
+        let Some(plan) = self.plan.storage.as_ref().filter(|_| self.reaches_storage(node)) else {
+            return;
+        };
+        let fastest = Duration::from_nanos(2 * plan.latency.0);
+        let write_time = (!self.has_fixed_lease(node)).then_some(fastest);
+        let incarnation = self.hosts[node].incarnation;
+        self.local(node, incarnation, Input::ArbiterChecked { problem: None, write_time });
+    }
+
     /// Whether the storage answers a node now.
     pub(crate) fn reaches_storage(&self, node: usize) -> bool {
         !self.storage.unreachable[node] && self.now >= self.storage.down_until
@@ -248,7 +266,14 @@ impl World {
     pub(crate) fn storage_returns(&mut self, id: usize) {
         let InFlight { node, incarnation, call, started, outcome } = &self.storage.calls[id];
         let unknown = || ArbiterOutcome::Unknown { what: "no answer in time".into() };
-        let outcome = outcome.clone().unwrap_or_else(unknown);
+        let mut outcome = outcome.clone().unwrap_or_else(unknown);
+        // Release 0.6.0 waits for at least its own `arbiter.lease` before it takes a peer's record.
+        if let ArbiterOutcome::Read(Some((record, _))) = &mut outcome
+            && let Some(arbiter) = self.hosts[*node].config.arbiter
+            && self.has_fixed_lease(*node)
+        {
+            record.lease = record.lease.max(arbiter.lease);
+        }
         let took = Duration::from_nanos(self.now - started);
         let input = Input::ArbiterFinished { call: call.id, outcome, took };
         let (node, incarnation) = (*node, *incarnation);

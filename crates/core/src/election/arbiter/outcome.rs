@@ -82,6 +82,7 @@ impl Group {
                 self.arbiter_failed(cx, "its response does not match the request".into(), false);
             }
             (ArbiterOutcome::Unknown { what }, write) => {
+                cx.shared.note_arbiter_request(cx.shared.arbiter_timeout());
                 // The write may have been applied, or may still be. Only a read can show that.
                 self.record.needs_read |= write.is_some();
                 if let Some(acquired) = acquired {
@@ -208,6 +209,7 @@ impl Group {
     /// Records a successful read or write of the arbiter record, which counts like a voter's answer to a heartbeat.
     fn record_success(&mut self, cx: &mut Cx<'_>, sent_at: crate::protocol::types::Timestamp) {
         self.record.request_time = cx.now.since(sent_at);
+        cx.shared.note_arbiter_request(self.record.request_time);
         self.record.failures = 0;
         cx.shared.arbiter_problem = None;
         if let Some(read_at) = cx.shared.record_read_times.get_mut(&self.id) {
@@ -228,7 +230,7 @@ impl Group {
 
     /// Counts a failure, and delays the next request by exponential backoff with full jitter.
     fn back_off(&mut self, cx: &mut Cx<'_>) {
-        let longest = cx.shared.arbiter_poll_interval();
+        let longest = self.record.poll_interval(cx.shared);
         let most =
             (longest / INITIAL_BACKOFF_DIVISOR * (1 << self.record.failures.min(5))).min(longest);
         self.record.failures = self.record.failures.saturating_add(1);
