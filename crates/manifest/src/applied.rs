@@ -91,6 +91,20 @@ impl Load {
     }
 }
 
+/// Finds the last load repeatedly, without reading every worker each time.
+#[derive(Debug, Default)]
+pub struct LoadTracker(Option<Instance>);
+
+impl LoadTracker {
+    /// Like [`Load::latest`].
+    pub fn latest(&mut self, pid: i32) -> Option<Load> {
+        let known = self.0.take().filter(|known| known.main.pid == pid);
+        let refreshed = known.and_then(|known| known.refreshed());
+        self.0 = refreshed.or_else(|| Process::read(pid).map(Instance::of));
+        self.0.as_ref().map(Instance::load)
+    }
+}
+
 /// A running load balancer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Instance {

@@ -29,7 +29,7 @@ mod walk;
 mod watch;
 
 pub use access::is_restricted;
-pub use applied::Load;
+pub use applied::{Load, LoadTracker};
 pub use compare::*;
 pub use content::{ContentError, content};
 pub use content_hashes::{ContentHash, ContentHasher};

@@ -21,3 +21,4 @@ pub mod socket;
 pub mod systemd;
 pub mod tcp_table;
 pub mod terminal;
+pub mod tick;

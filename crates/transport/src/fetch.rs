@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http1::SendRequest;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -27,7 +27,7 @@ use super::links::Links;
 use super::queries::QUERY_TIMEOUT;
 use super::reassembly::{ContentAssembler, FetchedManifest, ManifestAssembler, Progress};
 use super::stats::Rejection;
-use super::tls::Encryption;
+use super::tls::{Encryption, Tls};
 use super::wire::{self, Chunk, Page, PeerQuery, QueryRefusal};
 
 /// Limit on concurrent fetches across all peers. Further fetches wait.
@@ -211,6 +211,8 @@ struct FetchConnection {
     sender: SendRequest<Full<Bytes>>,
     link: Arc<Link>,
     encryption: Encryption,
+    /// The TLS settings, of which those at the time of connecting are marked as seen.
+    tls: watch::Receiver<Tls>,
     _close_guard: DropGuard,
 }
 
@@ -447,7 +449,12 @@ impl FetchSession {
         // Only for 0.6.0 peers: the exception for a peer without `key_tls.rs`.
         let must_encrypt = is_private && !self.fetcher.endpoint.lacks_key_tls(self.peer);
         let is_usable = |conn: &FetchConnection| {
-            !conn.sender.is_closed() && (conn.encryption != Encryption::None || !must_encrypt)
+            let links = self.fetcher.links.to(self.peer);
+            let is_current = links.iter().any(|link| Arc::ptr_eq(link, &conn.link))
+                && !conn.tls.has_changed().unwrap_or_default();
+            is_current
+                && !conn.sender.is_closed()
+                && (conn.encryption != Encryption::None || !must_encrypt)
         };
         let mut conn = match self.conn.take().filter(is_usable) {
             Some(conn) => conn,
@@ -457,7 +464,10 @@ impl FetchSession {
         let limits = self.fetcher.limits;
         // Retry once if the peer reports a different boot ID.
         for _ in 0..2 {
-            sleep_until(self.next_request_at).await;
+            // A timer that has already expired would still wait for the end of the current millisecond.
+            if Instant::now() < self.next_request_at {
+                sleep_until(self.next_request_at).await;
+            }
             self.next_request_at = Instant::now() + limits.min_interval;
 
             let to_boot = self.fetcher.endpoint.peer_boot(self.peer);
@@ -494,6 +504,9 @@ impl FetchSession {
         let link = Arc::clone(links.get(index).ok_or(AttemptError::NoLink)?);
         self.link += 1;
 
+        let mut tls = self.fetcher.endpoint.tls.clone();
+        tls.mark_unchanged();
+
         let limit = self.fetcher.limits.dial;
         let opened = async {
             let (stream, encryption) = match link.open().await?.0 {
@@ -519,7 +532,13 @@ impl FetchSession {
                 () = closed.cancelled() => {}
             }
         }));
-        Ok(FetchConnection { sender, link, encryption, _close_guard: close_token.drop_guard() })
+        Ok(FetchConnection {
+            sender,
+            link,
+            encryption,
+            tls,
+            _close_guard: close_token.drop_guard(),
+        })
     }
 }
 

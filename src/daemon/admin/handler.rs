@@ -83,6 +83,7 @@ pub(crate) struct AdminHandler {
     pub(crate) stored_warnings: super::warnings::StoredWarnings,
     pub(crate) network: crate::daemon::host::network_watch::NetworkWatch,
     pub(crate) unloaded_file: Mutex<Option<crate::daemon::reload::unloaded_file::UnloadedFile>>,
+    pub(crate) loads: Arc<tokio::sync::Mutex<vipward_manifest::LoadTracker>>,
 }
 
 impl AdminHandler {

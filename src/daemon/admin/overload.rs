@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 use vipward_core::{AlarmName, Input};
+use vipward_sys::tick;
 
 /// The time between checks. The alarm clears after one interval without an eviction.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ impl OverloadMonitor {
     pub(crate) async fn watch(self, inputs: mpsc::Sender<Input>) {
         let (mut seen, mut reported) = (0, false);
         loop {
-            sleep(CHECK_INTERVAL).await;
+            tick::sleep(CHECK_INTERVAL).await;
 
             let now = self.0.load(Ordering::Relaxed);
             let crowded = now != seen;

@@ -15,7 +15,7 @@ use vipward_cloud as cloud;
 use vipward_core::{
     ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillCommand, Event, EventKind, Explanation,
     GroupId, HeldOutputs, Input, KernelState, Node, NodeId, OperatorId, OperatorResult, Output,
-    Permit, Presence, Status, Switchover, Timestamp,
+    Permit, Presence, RoleName, Status, Switchover, Timestamp,
 };
 use vipward_host::consistency;
 use vipward_host::kernel::{AnnouncedAddresses, PermitThread};
@@ -325,6 +325,9 @@ impl EventLoop {
                         | PeerDown { .. }
                 ) {
                     self.outputs.queues.state_changed.notify_one();
+                }
+                if matches!(event.kind, RoleChanged { to: RoleName::Master, .. }) {
+                    self.outputs.queues.elected.notify_one();
                 }
 
                 #[allow(clippy::disallowed_methods)] // Shown in the journal, never compared.

@@ -32,6 +32,8 @@ pub(crate) struct OutputSenders {
     pub(crate) seamless: mpsc::Sender<GroupId>,
     /// Notified when a role, the master, a check or an address's ownership changes.
     pub(crate) state_changed: Arc<Notify>,
+    /// Notified when this node becomes master of a group.
+    pub(crate) elected: Arc<Notify>,
     pub(crate) kernel: watch::Sender<kernel::DesiredAddresses>,
     pub(crate) pace: watch::Sender<Pace>,
     pub(crate) disputed_facts: watch::Sender<BTreeMap<Fact, Urgency>>,
@@ -51,6 +53,7 @@ pub(crate) struct OutputReceivers {
     pub(crate) arbiter: mpsc::Receiver<ArbiterCall>,
     pub(crate) seamless: mpsc::Receiver<GroupId>,
     pub(crate) state_changed: Arc<Notify>,
+    pub(crate) elected: Arc<Notify>,
     pub(crate) kernel: watch::Receiver<kernel::DesiredAddresses>,
     pub(crate) pace: watch::Receiver<Pace>,
     pub(crate) disputed_facts: watch::Receiver<BTreeMap<Fact, Urgency>>,
@@ -77,6 +80,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
         arbiter,
         seamless,
         state_changed: Arc::default(),
+        elected: Arc::default(),
         kernel: watch::Sender::default(),
         run_checks: watch::Sender::default(),
         pace: watch::Sender::default(),
@@ -94,6 +98,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
         arbiter: arbiter_rx,
         seamless: seamless_rx,
         state_changed: Arc::clone(&senders.state_changed),
+        elected: Arc::clone(&senders.elected),
         kernel: senders.kernel.subscribe(),
         run_checks: senders.run_checks.clone(),
         pace: senders.pace.subscribe(),

@@ -1,10 +1,10 @@
 //! Connects the daemon to the bridge of `seamless` groups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use tokio::sync::Notify;
+use tokio::sync::{Mutex as AsyncMutex, Notify};
 use vipward_admin::api::{
     BridgeDocument, CheckFinding, DiversionDocument, DrainingDocument, FindingSeverity,
 };
@@ -19,7 +19,7 @@ use vipward_host::seamless::{
     self, BridgeContext, BridgeStatus, DrainProgress, GroupBridge, LostServers,
 };
 use vipward_sys::terminal::printable;
-use vipward_transport::{Fetcher, IncomingQuery, QueryRefusal};
+use vipward_transport::{FetchSession, Fetcher, IncomingQuery, QueryRefusal};
 
 use crate::daemon::admin::handler::AdminHandler;
 use crate::site::{Ports, destinations};
@@ -28,6 +28,8 @@ use crate::site::{Ports, destinations};
 pub(crate) struct DaemonBridgeContext {
     pub(crate) handler: Arc<AdminHandler>,
     pub(crate) fetcher: Fetcher,
+    /// One session for each peer. It keeps its connection, and tries the next link after a failure.
+    pub(crate) sessions: Mutex<BTreeMap<NodeId, Arc<AsyncMutex<FetchSession>>>>,
     pub(crate) journal: Journal,
     pub(crate) metrics: Metrics,
     /// Notified when a role, the master, an eligibility state, a check or an address's ownership changes.
@@ -44,7 +46,12 @@ impl BridgeContext for DaemonBridgeContext {
     }
 
     async fn request(&self, peer: NodeId, tunnel: Ipv4Addr, counts: bool) -> Option<Vec<u8>> {
-        self.fetcher.session(peer).bridge(tunnel, counts).await.ok()
+        let session = {
+            let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+            let start = || Arc::new(AsyncMutex::new(self.fetcher.session(peer)));
+            Arc::clone(sessions.entry(peer).or_insert_with(start))
+        };
+        session.lock().await.bridge(tunnel, counts).await.ok()
     }
 
     fn belongs_to_site(&self, check: Option<CheckId>, service: SocketAddr) -> bool {

@@ -7,12 +7,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout_at;
 use vipward_core::{Digest, HostFacts, Input, MAX_PERSISTENCE_COOKIES};
 use vipward_discovery::Purpose;
 use vipward_manifest::is_restricted;
 use vipward_sys::clock;
 use vipward_sys::terminal::printable;
+use vipward_sys::tick;
 
 use crate::daemon::admin::handler::AdminHandler;
 use crate::daemon::site::discovery::is_running;
@@ -21,6 +22,7 @@ use crate::site;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Well below the default `probe.alarm_after`, so that a new limit is known before a peer pages.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(5);
+const PERMISSIONS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until the task is cancelled. A slow request must not delay the other fact.
 pub(crate) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Input>) {
@@ -28,7 +30,15 @@ pub(crate) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Inpu
     let test_requests = async {
         loop {
             limiting.send_replace(may_limit_probes(&handler).await);
-            sleep(REQUEST_INTERVAL).await;
+            tick::sleep(REQUEST_INTERVAL).await;
+        }
+    };
+
+    let (privacy, is_private) = watch::channel(has_private_configuration(&handler).await);
+    let read_permissions = async {
+        loop {
+            tick::sleep(PERMISSIONS_INTERVAL).await;
+            privacy.send_replace(has_private_configuration(&handler).await);
         }
     };
 
@@ -36,7 +46,7 @@ pub(crate) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Inpu
         let (mut reported, mut unit) = (HostFacts::default(), KnownUnit::default());
         let mut requests = handler.facts.requests();
         loop {
-            let has_private_configuration = has_private_configuration(&handler).await;
+            let has_private_configuration = *is_private.borrow();
             let stopped_unit = unit.name_if_stopped(&handler).await;
             let may_limit_probes = *is_limiting.borrow();
 
@@ -61,10 +71,15 @@ pub(crate) async fn report(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Inpu
                 // This fails only while the daemon is stopping.
                 let _ = inputs.send(Input::HostFacts(facts)).await;
             }
-            let _ = timeout(POLL_INTERVAL, requests.changed()).await;
+            let _ = timeout_at(tick::after(POLL_INTERVAL), requests.changed()).await;
         }
     };
-    tokio::join!(test_requests, send_changes, report_certificate_files(&handler, &inputs));
+    tokio::join!(
+        test_requests,
+        read_permissions,
+        send_changes,
+        report_certificate_files(&handler, &inputs)
+    );
 }
 
 async fn report_certificate_files(handler: &AdminHandler, inputs: &mpsc::Sender<Input>) {
@@ -75,7 +90,7 @@ async fn report_certificate_files(handler: &AdminHandler, inputs: &mpsc::Sender<
             // This fails only while the daemon is stopping.
             let _ = inputs.send(Input::CertificateFiles(files)).await;
         }
-        sleep(POLL_INTERVAL).await;
+        tick::sleep(POLL_INTERVAL).await;
     }
 }
 

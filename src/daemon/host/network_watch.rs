@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use vipward_config::Config;
 use vipward_core::{Input, VipPath, WarningName};
 use vipward_host::kernel::{MacReceiver, VipInterface, ipv6_network_problem, vip_interfaces};
+use vipward_sys::tick;
 
 use crate::daemon::admin::handler::AdminHandler;
 use crate::daemon::admin::warnings::Examination;
@@ -65,7 +66,7 @@ pub(crate) async fn watch(handler: Arc<AdminHandler>, inputs: mpsc::Sender<Input
         }
 
         tokio::select! {
-            () = sleep(INTERVAL) => {}
+            () = tick::sleep(INTERVAL) => {}
             () = handler.network.wake.notified() => {}
             Ok(()) = config.changed() => {}
             Ok(()) = mac.changed() => {}

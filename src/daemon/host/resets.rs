@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use vipward_admin::journal::Record;
 use vipward_config::Config;
 use vipward_host::{Context, Reset, kernel};
@@ -13,11 +13,12 @@ pub(crate) fn spawn(
     context: &Context,
     config: watch::Receiver<Arc<Config>>,
     handler: Arc<AdminHandler>,
+    elected: Arc<Notify>,
 ) {
     let me = context.me;
     context.spawn({
         let (config, handler) = (config.clone(), Arc::clone(&handler));
-        async move { kernel::forget_closed_connections(me, config, || handler.status()).await }
+        async move { kernel::forget_closed_connections(me, config, || handler.status(), &elected).await }
     });
     context.spawn(async move {
         kernel::close_dead_sockets(me, config, || handler.status(), |it| record(&handler, it))

@@ -117,7 +117,7 @@ pub fn run(options: &RunOptions) -> Result<(), RunError> {
     let conflicts = ConflictMonitor::reserve(); // Likewise.
 
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
+        .worker_threads(1) // A second worker would be woken for most tasks, and find nothing to do.
         .thread_name("vipward")
         .thread_keep_alive(THREAD_KEEP_ALIVE_PERIOD)
         .enable_all()

@@ -179,12 +179,14 @@ impl Subsystems {
             facts: crate::daemon::site::facts::FactProgress::new(outputs.disputed_facts),
             loan: crate::daemon::admin::divert::Loan::new(context.inputs.clone()),
             unloaded_file: Mutex::default(),
+            loads: Arc::default(),
         });
         context.spawn(crate::daemon::reload::unloaded_file::watch(Arc::clone(&handler)));
 
         let bridge_context = bridge::DaemonBridgeContext {
             handler: Arc::clone(&handler),
             fetcher,
+            sessions: Mutex::default(),
             journal: journal.clone(),
             metrics: metrics.clone(),
             state_changed: outputs.state_changed,
@@ -210,7 +212,12 @@ impl Subsystems {
         let (supplier, supply) =
             watch::channel(Supply { checks: config.supplied_checks(), load: None });
         context.spawn(supply::run(Arc::clone(&handler), supplier));
-        crate::daemon::host::resets::spawn(context, check_watch.subscribe(), Arc::clone(&handler));
+        crate::daemon::host::resets::spawn(
+            context,
+            check_watch.subscribe(),
+            Arc::clone(&handler),
+            outputs.elected,
+        );
         context
             .spawn(crate::daemon::lvs::role::follow(Arc::clone(&handler), lvs.is_master.clone()));
         let probes = spawn_probes(daemon, &handler, &lvs, probe_updates);

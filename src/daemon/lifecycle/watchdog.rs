@@ -14,6 +14,7 @@ use std::{fs, io, thread};
 use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
 use tokio_util::task::AbortOnDropHandle;
+use vipward_sys::tick;
 
 #[cfg(test)]
 mod tests;
@@ -36,7 +37,7 @@ pub(super) fn start() -> io::Result<AbortOnDropHandle<()>> {
     Ok(AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
             let _ = pulse.try_send(()); // One waiting pulse is enough.
-            tokio::time::sleep(ROUND / 2).await;
+            tick::sleep(ROUND / 2).await;
         }
     })))
 }

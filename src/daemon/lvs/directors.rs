@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use vipward_admin::api::LvsDrainCommand;
 use vipward_admin::names::Names;
 use vipward_core::{AlarmName, Input, NodeId};
@@ -20,6 +20,7 @@ use vipward_host::lvs::{
     DrainMarks, Health, LvsStatus, ManagedServer, ManagedService, OtherDirectors, Protocol,
     ServiceName, Store,
 };
+use vipward_sys::tick;
 use vipward_transport::{Fetcher, IncomingQuery, PeerQuery, QueryRefusal};
 
 use crate::daemon::site::check_watch::Alarm;
@@ -194,7 +195,7 @@ impl Directors {
                 .collect();
             alarm.set(problems).await;
 
-            sleep(EXCHANGE_INTERVAL).await;
+            tick::sleep(EXCHANGE_INTERVAL).await;
         }
     }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
 use vipward_core::RoleName;
+use vipward_sys::tick;
 
 use crate::daemon::admin::handler::AdminHandler;
 
@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn follow(handler: Arc<AdminHandler>, is_master: watch::Sender<bool>) {
     loop {
-        sleep(POLL_INTERVAL).await;
+        tick::sleep(POLL_INTERVAL).await;
         let group = handler.lvs.borrow().as_ref().and_then(|view| view.group);
         let Some(group) = group else { continue };
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 use vipward_config as config;
 use vipward_core::{AlarmName, Input};
+use vipward_sys::tick;
 
 use crate::daemon::lifecycle::identity::{NodeIdentity, own_addresses};
 
@@ -22,7 +22,7 @@ pub(crate) async fn watch(identified: NodeIdentity, inputs: mpsc::Sender<Input>)
 
     let mut reported = Vec::new();
     loop {
-        sleep(CHECK_INTERVAL).await;
+        tick::sleep(CHECK_INTERVAL).await;
 
         // Listing the machine's addresses costs more than testing for a missing one, and only the
         // message needs the list.

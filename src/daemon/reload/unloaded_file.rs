@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use vipward_core::{Warning, WarningName};
 use vipward_manifest::Hash;
+use vipward_sys::tick;
 
 use crate::daemon::admin::handler::AdminHandler;
 
@@ -22,7 +23,7 @@ pub(crate) struct UnloadedFile {
 /// Compares the file on disk with the running configuration, until the task is cancelled.
 pub(crate) async fn watch(handler: Arc<AdminHandler>) {
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        tick::sleep(CHECK_INTERVAL).await;
         let (path, running) = (handler.config_path.clone(), handler.consistency.shared_digest());
         let read =
             spawn_blocking(move || vipward_config::load(&path).map(|it| Hash(it.digest.0)).ok());

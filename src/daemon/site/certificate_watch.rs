@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::Check;
 use vipward_core::{Timestamp, WarningName};
 use vipward_discovery::{Balancer, Listener};
 use vipward_manifest::Load;
 use vipward_sys::clock;
+use vipward_sys::tick;
 
 use super::discovery::{EXAMINATION_INTERVAL, POLL_INTERVAL, is_running, latest_load};
 use crate::daemon::admin::handler::AdminHandler;
@@ -136,7 +137,7 @@ impl CertificateWatch {
                     set_warnings(&self.handler, &unmonitored);
                 }
             }
-            let _ = timeout(POLL_INTERVAL, progress.wake.notified()).await;
+            let _ = timeout_at(tick::after(POLL_INTERVAL), progress.wake.notified()).await;
         }
     }
 
@@ -173,7 +174,7 @@ impl CertificateWatch {
         }
         let change = async {
             while self.is_current(subject).await {
-                sleep(POLL_INTERVAL).await;
+                tick::sleep(POLL_INTERVAL).await;
             }
         };
 

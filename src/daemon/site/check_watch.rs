@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{CheckKind, Config};
 use vipward_core::{AlarmName, CheckId, Handshakes, Input, NodeId};
 use vipward_host::Context;
 use vipward_host::checks::{Excuse, FailureReasons, expiry_warning, targeted_vip};
 use vipward_host::kernel::watch_default_routes;
+use vipward_sys::tick;
 
 use super::certificate_watch::CertificateWatch;
 use crate::daemon::admin::handler::AdminHandler;
@@ -75,7 +75,7 @@ async fn watch_results(
     loop {
         // The expired certificates must not lag behind the survey's other results.
         tokio::select! {
-            () = sleep(RESULT_INTERVAL) => {}
+            () = tick::sleep(RESULT_INTERVAL) => {}
             Ok(()) = survey.changed() => {}
         }
 
@@ -159,7 +159,7 @@ async fn watch_targets(
 ) {
     let mut alarm = Alarm::new(AlarmName::CheckTarget, context.inputs);
     loop {
-        sleep(TARGET_INTERVAL).await;
+        tick::sleep(TARGET_INTERVAL).await;
         let Some(status) = handler.status().await else { continue };
         let config = Arc::clone(&config.borrow());
         let addresses = status.groups.iter().flat_map(|group| &group.addresses);

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 use vipward_config::Config;
 use vipward_core::{NodeId, RoleName, Warning, WarningName};
 use vipward_discovery::{Balancer, Discovery};
 use vipward_manifest::Load;
+use vipward_sys::tick;
 use vipward_sys::{clock, procfs};
 
 use super::supply::lacks_checks;
@@ -41,7 +41,7 @@ pub(crate) async fn watch(
     loop {
         // The first examination begins as soon as the files have been scanned.
         let awaits_scan = examined.is_none() && clock::now() < due + POLL_INTERVAL;
-        sleep(if awaits_scan { SCAN_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        tick::sleep(if awaits_scan { SCAN_POLL_INTERVAL } else { POLL_INTERVAL }).await;
         if awaits_scan && handler.consistency.snapshot().is_none() {
             continue;
         }
@@ -138,7 +138,8 @@ async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> V
 
 pub(crate) async fn latest_load(handler: &AdminHandler) -> Option<Load> {
     let pid = handler.reasons.balancer()?.pid;
-    spawn_blocking(move || Load::latest(pid)).await.ok()?
+    let mut tracker = Arc::clone(&handler.loads).lock_owned().await;
+    spawn_blocking(move || tracker.latest(pid)).await.ok()?
 }
 
 pub(crate) fn is_running(balancer: &Balancer) -> bool {

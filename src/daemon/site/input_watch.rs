@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use vipward_config::Config;
 use vipward_core::{DiscoveredInputs, Input, NodeId};
 use vipward_discovery::Balancer;
 use vipward_host::consistency::{REFRESH_TIMEOUT, Settings};
+use vipward_sys::tick;
 
 use crate::daemon::admin::handler::AdminHandler;
 use crate::daemon::lifecycle::start::read_keys;
@@ -101,6 +102,7 @@ pub(crate) async fn watch(handler: Arc<AdminHandler>, core: mpsc::Sender<Input>)
         }
 
         handler.input_refresh.finished.notify_waiters();
-        let _ = timeout(POLL_INTERVAL, handler.input_refresh.requested.notified()).await;
+        let _ = timeout_at(tick::after(POLL_INTERVAL), handler.input_refresh.requested.notified())
+            .await;
     }
 }

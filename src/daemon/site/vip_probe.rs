@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
 use vipward_admin::api::ProbeDocument;
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
@@ -21,6 +20,7 @@ use vipward_host::kernel::real_server_vips;
 use vipward_host::lvs::LvsStatus;
 use vipward_host::probe::{self, Outage, Outcome, ProbeState, Tracker};
 use vipward_sys::http::CookieJar;
+use vipward_sys::tick;
 
 use crate::daemon::admin::handler::AdminHandler;
 
@@ -94,7 +94,7 @@ impl VipProbes {
                     if let Some(status) = self.handler.status().await {
                         publish.send_replace(Some(status));
                     }
-                    sleep(STATUS_INTERVAL).await;
+                    tick::sleep(STATUS_INTERVAL).await;
                 }
                 pending::<()>().await;
             };

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use vipward_admin::telemetry::Metrics;
 use vipward_core::Timestamp;
 use vipward_sys::clock;
+use vipward_sys::tick;
 
 use crate::daemon::admin::handler::AdminHandler;
 use crate::daemon::host::monitoring;
@@ -50,7 +51,8 @@ impl Gauges {
     pub(crate) async fn keep_fresh(self: Arc<Self>, has_collector: bool) {
         loop {
             self.refresh().await;
-            sleep(if has_collector { MIN_REFRESH_INTERVAL } else { IDLE_REFRESH_INTERVAL }).await;
+            tick::sleep(if has_collector { MIN_REFRESH_INTERVAL } else { IDLE_REFRESH_INTERVAL })
+                .await;
         }
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use vipward_core::{AddressKind, GroupId, Input};
+use vipward_sys::tick;
 
 use super::cluster::GroupAddresses;
 use super::context::Context;
@@ -31,10 +32,8 @@ pub(super) async fn watch(context: &Context, inputs: mpsc::Sender<Input>) {
     };
 
     let mut seen = AddressKind::ALL.map(|kind| (kind, None));
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !inputs.is_closed() {
-        tick.tick().await;
+        let pause = tick::sleep(POLL_INTERVAL);
         for (kind, seen) in &mut seen {
             if !context.cluster().has(*kind) {
                 continue;
@@ -48,6 +47,7 @@ pub(super) async fn watch(context: &Context, inputs: mpsc::Sender<Input>) {
                 *seen = Some(now);
             }
         }
+        pause.await;
     }
 }
 

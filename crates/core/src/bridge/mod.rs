@@ -172,6 +172,12 @@ impl Bridge {
         self.peers.entry(peer).or_default().on_reachability(is_reachable);
     }
 
+    /// Whether the daemon of `peer` responds, and at most the latest probe is still on its way.
+    #[must_use]
+    pub fn is_up(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(Peer::is_up)
+    }
+
     /// Whether the host of `peer` may have died, so that it is probed every [`FAST_PROBE_INTERVAL`] (rule: tunnel test).
     #[must_use]
     pub fn needs_fast_probe(&self, peer: NodeId) -> bool {

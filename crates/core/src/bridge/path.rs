@@ -224,7 +224,7 @@ impl Bridge {
 
     /// Records the result of a test. A failure is no evidence of a firewall while the peer or the tunnel may be down.
     pub fn on_test_ended(&mut self, now: Timestamp, path: Path, outcome: TestOutcome) {
-        let is_peer_up = self.peers.get(&path.peer).is_some_and(super::Peer::is_up);
+        let is_peer_up = self.is_up(path.peer);
         let is_evidence = is_peer_up || outcome == TestOutcome::Open;
 
         if let Some(tests) = self.paths.0.get_mut(&path) {

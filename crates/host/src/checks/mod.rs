@@ -39,7 +39,7 @@ pub(crate) use server::ServerProbe;
 pub use targets::targeted_vip;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::site::{Doubt, Judgement, Purpose};
@@ -50,6 +50,7 @@ use vipward_sys::http::HttpError;
 use vipward_sys::redaction::{Private, Redacted};
 use vipward_sys::socket::knock;
 use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
+use vipward_sys::tick;
 
 use crate::Context;
 use crate::seamless::BridgeStatus;
@@ -318,17 +319,15 @@ async fn repeat(
     let mut current_excuse = CurrentExcuse::default();
     // Whether an exit has been reported, and the service has not been seen since.
     let mut gone = false;
-    let mut ticks =
-        interval_at(Instant::now() + wait, check.interval.max(Duration::from_millis(1)));
-    // The runs that a slow run has displaced are skipped.
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let interval = check.interval.max(Duration::from_millis(1));
+    let mut due = Instant::now() + wait;
 
     loop {
         let grace = check.grace.filter(|_| !gone);
         let mut scheduled = true;
         tokio::select! {
-            _ = ticks.tick() => {}
-            Ok(()) = run_now.changed() => ticks.reset(),
+            () = sleep_until(due) => due = tick::after(interval),
+            Ok(()) = run_now.changed() => due = tick::after(interval),
             () = runner.exit_event(), if grace.is_some() => scheduled = false,
         }
 
@@ -359,7 +358,7 @@ async fn repeat(
         runs_to_result = if passed { 0 } else { runs_to_result.saturating_sub(1) };
         if reads_certificate && (runs_to_result > 0 || matches!(verdict, Err(CheckError::Limited)))
         {
-            ticks.reset_after(check.interval.min(CERTIFICATE_RETRY_DELAY));
+            due = Instant::now() + interval.min(CERTIFICATE_RETRY_DELAY);
         }
 
         let excuse = current_excuse.after_run(passed, excuse, check.fall);

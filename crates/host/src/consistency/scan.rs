@@ -13,6 +13,7 @@ use vipward_core::{ConfigScan, Digest, Input};
 use vipward_manifest::{EntryName, ExternalInputs, Manifest, Scanner};
 use vipward_sys::machine_boot;
 use vipward_sys::redaction::Audience;
+use vipward_sys::tick;
 
 use super::changes::FileChanges;
 use super::{
@@ -188,7 +189,7 @@ async fn pause(
     let ScanTriggers { requests, settings, files } = triggers;
     let until = Instant::now() + SCAN_INTERVAL;
     let mut scanner = Some(scanner);
-    let mut look = Instant::now() + look_every;
+    let mut look = tick::after(look_every);
     let mut changed_files = false;
 
     loop {
@@ -213,7 +214,7 @@ async fn pause(
                     return Some((back, WakeReason::Again));
                 }
                 scanner = Some(back);
-                look = Instant::now() + look_every;
+                look = tick::after(look_every);
             }
         }
     }

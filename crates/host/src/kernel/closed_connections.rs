@@ -11,10 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::sync::{Notify, watch};
 use vipward_config::{Address, Config};
 use vipward_core::{GroupId, NodeId, RoleName, Status, Term};
 use vipward_sys::sock_diag::SockDiag;
@@ -22,18 +20,17 @@ use vipward_sys::sock_diag::SockDiag;
 use super::local_addresses;
 use crate::nftables::conntrack;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Forgets each group's closed connections once in every term that this node wins. `status` returns the core's current
-/// status.
+/// status, and `elected` is notified after each election.
 pub async fn forget_closed_connections<F: Future<Output = Option<Status>>>(
     me: NodeId,
     config: watch::Receiver<Arc<Config>>,
     status: impl Fn() -> F,
+    elected: &Notify,
 ) {
     let mut forgotten_in: BTreeMap<GroupId, Term> = BTreeMap::new();
     loop {
-        sleep(POLL_INTERVAL).await;
+        elected.notified().await;
         let Some(status) = status().await else { continue };
 
         let mut addresses = Vec::new();

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
 use vipward_config::Config;
 use vipward_core::{Holder, NodeId, Status, Term};
 use vipward_sys::netlink::Netlink;
+use vipward_sys::tick;
 
 use super::{AddressPolicy, LocalAddress, local_addresses, real_server_vips};
 use crate::resets::{Reset, ResetReason, with_sockets};
@@ -31,7 +31,7 @@ pub async fn close_dead_sockets<F: Future<Output = Option<Status>>>(
 ) {
     let mut closed_in: BTreeMap<IpAddr, Term> = BTreeMap::new();
     loop {
-        sleep(POLL_INTERVAL).await;
+        tick::sleep(POLL_INTERVAL).await;
         let vips = exclusive_vips(&config.borrow(), me);
         if vips.is_empty() {
             continue;

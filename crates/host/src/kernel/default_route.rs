@@ -9,12 +9,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use vipward_config::Config;
 use vipward_core::{DefaultRoute, GroupId, Input};
-use vipward_sys::netlink::Netlink;
+use vipward_sys::netlink::{ChangeMonitor, Netlink};
+use vipward_sys::tick;
 
 use super::egress::remote_address;
 use crate::Context;
 
+/// The shortest time between two lookups.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time between two lookups, for changes that the kernel does not report.
+const QUIET_INTERVAL: Duration = Duration::from_secs(10);
 /// Reconfiguring an interface removes its routes briefly, so only this many misses in a row count.
 const MISSES: u32 = 3;
 
@@ -36,15 +40,21 @@ impl RouteHistory {
             state => state.unwrap_or(DefaultRoute::Absent),
         });
     }
+
+    /// Whether a route that counts as present was missing at the last lookup.
+    fn is_undecided(&self) -> bool {
+        self.state == Some(DefaultRoute::Present) && self.misses > 0
+    }
 }
 
 /// Sends [`Input::DefaultRoutes`] after each change. Never returns while the core runs.
-pub async fn watch_default_routes(context: Context, config: watch::Receiver<Arc<Config>>) {
+pub async fn watch_default_routes(context: Context, mut configs: watch::Receiver<Arc<Config>>) {
     let (mut ipv4, mut ipv6) = (RouteHistory::default(), RouteHistory::default());
     let mut reported = BTreeMap::new();
+    let mut changes = ChangeMonitor::with_routing().ok();
 
     loop {
-        let config = Arc::clone(&config.borrow());
+        let config = Arc::clone(&configs.borrow_and_update());
         let groups = (0..=u8::MAX).map(GroupId).zip(&config.groups);
         let groups: Vec<_> = groups.filter(|(_, it)| it.includes(context.me)).collect();
         if !groups.is_empty()
@@ -68,7 +78,19 @@ pub async fn watch_default_routes(context: Context, config: watch::Receiver<Arc<
                 return;
             }
         }
-        tokio::time::sleep(INTERVAL).await;
+
+        let quiet = tick::sleep(QUIET_INTERVAL);
+        tick::sleep(INTERVAL).await;
+        if let Some(changes) = &mut changes
+            && !ipv4.is_undecided()
+            && !ipv6.is_undecided()
+        {
+            tokio::select! {
+                _ = changes.next() => {}
+                Ok(()) = configs.changed() => {}
+                () = quiet => {}
+            }
+        }
     }
 }
 

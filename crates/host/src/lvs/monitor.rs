@@ -10,11 +10,12 @@ use std::time::Duration;
 use rustix::io::Errno;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_config::{LvsForward, LvsOnDown};
 use vipward_core::{AlarmName, Director, Forwarding, Input};
 use vipward_sys::netlink::{Netlink, TunnelEndpoints, is_errno};
+use vipward_sys::tick;
 
 use super::advice::{self, Sysctls};
 use super::forwarding::{Evidence, Observed};
@@ -117,7 +118,7 @@ impl<'a> LvsMonitor<'a> {
 
             let earliest = Instant::now() + BATCH_DELAY;
             tokio::select! {
-                () = sleep(POLL_INTERVAL) => {}
+                () = tick::sleep(POLL_INTERVAL) => {}
                 () = self.source_nat.damaged() => {}
                 () = manager.changed() => sleep_until(earliest).await,
             }
@@ -313,7 +314,9 @@ impl<'a> LvsMonitor<'a> {
         }
 
         self.handshakes_read_at = Instant::now();
-        if let Ok(Ok(Ok(sample))) = timeout(POLL_INTERVAL, spawn_blocking(handshakes::read)).await {
+        if let Ok(Ok(Ok(sample))) =
+            timeout_at(tick::after(POLL_INTERVAL), spawn_blocking(handshakes::read)).await
+        {
             self.handshakes.record(sample, services);
             self.silent_services.record(&self.handshakes.waiting(), services);
         }
@@ -412,7 +415,7 @@ async fn follow(file: Option<PathBuf>, read: watch::Sender<Option<Result<Table, 
         let path = file.clone();
         let table = spawn_blocking(move || read_table(&path)).await;
         read.send_replace(table.ok());
-        sleep(FILE_POLL_INTERVAL).await;
+        tick::sleep(FILE_POLL_INTERVAL).await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::Errno;
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
@@ -64,12 +65,13 @@ fn receive_all(socket: BorrowedFd<'_>, mut on_datagram: impl FnMut(&[u8])) -> io
     }
 }
 
-/// Detects that a table has been deleted or has lost rules.
+/// Detects that a table has been deleted or has lost rules, and notes every other change to the ruleset.
 #[derive(Debug)]
 pub(crate) struct Monitor {
     socket: AsyncFd<OwnedFd>,
     /// The table's name, as the kernel encodes it.
     table: Vec<u8>,
+    has_changed: AtomicBool,
 }
 
 impl Monitor {
@@ -79,7 +81,12 @@ impl Monitor {
         bind(&socket, &SocketAddrNetlink::new(0, NOTIFICATION_GROUP))?;
         #[allow(deprecated, reason = "the descriptor is owned, and the replacement is unsafe")]
         let socket = AsyncFd::new(socket)?;
-        Ok(Self { socket, table: [table.as_bytes(), &[0]].concat() })
+        Ok(Self { socket, table: [table.as_bytes(), &[0]].concat(), has_changed: false.into() })
+    }
+
+    /// Whether [`Self::damaged`] has seen any change since the last call.
+    pub(crate) fn take_change(&self) -> bool {
+        self.has_changed.swap(false, Ordering::Relaxed)
     }
 
     /// Completes after a deletion. A large transaction can overflow the queue, so the caller needs other evidence too.
@@ -91,6 +98,7 @@ impl Monitor {
         };
 
         while let Ok(mut ready) = self.socket.readable().await {
+            self.has_changed.store(true, Ordering::Relaxed);
             let mut is_damaged = false;
             let received = receive_all(self.socket.as_fd(), |datagram| {
                 is_damaged |= batch::messages(datagram).any(is_damage);

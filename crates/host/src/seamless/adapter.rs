@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use vipward_core::bridge::{self, Bridge, FAST_PROBE_INTERVAL, RENEW_INTERVAL};
 use vipward_core::{GroupId, GroupStatus, Input, NodeId, PeerStatus, RoleName, Timestamp};
 use vipward_sys::clock;
+use vipward_sys::tick;
 
 use super::elements::{self, Changes};
 use super::forwarding::Forwarding;
@@ -24,9 +25,11 @@ use super::wire::Report;
 use super::{BridgeContext, BridgeStatus, routing};
 use crate::{Reset, ResetReason};
 
-/// The longest time between two checks of the rules, routes and listeners. A check is combined with the last renewal before
-/// it is due, so every second renewal includes one.
+/// The longest time between two checks of the rules, routes and listeners while anything is changing or missing. A check
+/// is combined with the last renewal before it is due, so every second renewal includes one.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(2500);
+/// The same at other times, for changes that the kernel does not report, such as those of LVS and of legacy iptables.
+const QUIET_REPAIR_INTERVAL: Duration = Duration::from_millis(10_500);
 /// The least time between two repairs, so that a program that keeps deleting the rules causes no busy loop.
 const MIN_REPAIR_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the successor's health is checked while clients are diverted from a listener that may still work.
@@ -68,7 +71,8 @@ pub(super) struct Adapter<A> {
     kernel_error: Option<KernelError>,
     /// Since when this node has had no default route.
     unrouted_since: Option<Timestamp>,
-    /// When the kernel is checked next.
+    /// When the kernel was last checked, and when it is checked next.
+    repaired_at: Timestamp,
     repair_at: Timestamp,
     /// When the next fast probes are due, if a peer needs them.
     fast_probe_at: Timestamp,
@@ -101,6 +105,7 @@ impl<A: BridgeContext> Adapter<A> {
             kernel: Kernel::default(),
             kernel_error: None,
             unrouted_since: None,
+            repaired_at: Timestamp::default(),
             repair_at: Timestamp::default(),
             fast_probe_at: Timestamp::default(),
             groups: Vec::new(),
@@ -118,8 +123,7 @@ impl<A: BridgeContext> Adapter<A> {
         mut settings: watch::Receiver<Settings>,
         mut switchovers: mpsc::Receiver<GroupId>,
     ) {
-        let mut renewals = interval(RENEW_INTERVAL);
-        renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut renewal_at = Instant::now();
         settings.mark_changed();
 
         loop {
@@ -136,8 +140,18 @@ impl<A: BridgeContext> Adapter<A> {
                 Some(group) = switchovers.recv() => {
                     (prepared, self.repair_at) = (Some(group), Timestamp::default());
                 }
-                _ = renewals.tick(), if is_enabled => (is_renewal, self.written) = (true, None),
-                Some(Ok(response)) = self.requests.join_next() => self.on_response(response),
+                () = sleep_until(renewal_at), if is_enabled => {
+                    renewal_at = tick::after(RENEW_INTERVAL);
+                    (is_renewal, self.written) = (true, None);
+                    self.schedule_repair();
+                }
+                Some(Ok(response)) = self.requests.join_next() => {
+                    let is_routine = self.is_routine(&response);
+                    self.on_response(response);
+                    if is_routine {
+                        continue;
+                    }
+                }
                 Some((path, outcome)) = self.path_tests.next() => {
                     self.bridge.on_test_ended(clock::now(), path, outcome);
                 }
@@ -151,14 +165,6 @@ impl<A: BridgeContext> Adapter<A> {
                 () = sleep(pause), if is_enabled => {}
             }
 
-            // A node that serves forwarded connections must notice the loss of its default route quickly.
-            let serves_forwarded = self.groups.iter().any(|it| self.served.is_forwarded(it.group));
-            if is_renewal
-                && (serves_forwarded || self.repair_at.left(clock::now()) < RENEW_INTERVAL)
-            {
-                self.repair_at = Timestamp::default();
-            }
-
             self.update().await;
             if is_renewal {
                 self.test_peers();
@@ -169,6 +175,31 @@ impl<A: BridgeContext> Adapter<A> {
                 let _ = self.core.send(Input::Prepared { group }).await; // The core may have stopped.
             }
         }
+    }
+
+    /// Decides whether the current renewal includes a check of the kernel.
+    fn schedule_repair(&mut self) {
+        let is_quiet = self.kernel.is_undisturbed()
+            && self.kernel_error.is_none()
+            && self.settings.peers.iter().all(|peer| self.bridge.is_up(peer.id));
+        if !is_quiet {
+            self.repair_at = self.repair_at.min(self.repaired_at + REPAIR_INTERVAL);
+        }
+
+        // A node that serves forwarded connections must notice the loss of its default route quickly.
+        let serves_forwarded = self.groups.iter().any(|it| self.served.is_forwarded(it.group));
+        if serves_forwarded || self.repair_at.left(clock::now()) < RENEW_INTERVAL {
+            self.repair_at = Timestamp::default();
+        }
+    }
+
+    /// Whether a working peer has repeated its last report, so that nothing needs an update before the next renewal.
+    fn is_routine(&self, (peer, _, report): &Response) -> bool {
+        let is_repeated = |report: &Report| {
+            self.reports.get(peer) == Some(report)
+                && report.groups.values().all(|group| group.connections.is_none())
+        };
+        self.bridge.is_up(*peer) && report.as_ref().is_some_and(is_repeated)
     }
 
     fn time_to_next_update(&self) -> Duration {
@@ -268,7 +299,8 @@ impl<A: BridgeContext> Adapter<A> {
     }
 
     async fn repair(&mut self) {
-        self.repair_at = clock::now() + REPAIR_INTERVAL;
+        self.repaired_at = clock::now();
+        self.repair_at = self.repaired_at + QUIET_REPAIR_INTERVAL;
         let endpoints = self.reports.iter().filter_map(|(peer, report)| {
             report.endpoint.map(|(address, mtu)| (*peer, Endpoint { address, mtu }))
         });

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use vipward_core::NodeId;
-use vipward_sys::netlink::{Netlink, is_permission_denied};
+use vipward_sys::netlink::{ChangeMonitor, Netlink, is_permission_denied};
 
 use super::coverage::{self, Exclusion};
 use super::layout::{Layout, Settings};
@@ -115,15 +115,28 @@ pub(super) struct Kernel {
     pub(super) installed: Option<Installed>,
     /// The layout that was installed last. It remembers the listeners when the rules are lost.
     last_layout: Option<Arc<Layout>>,
+    /// `None` before the first installation, or if the kernel has refused the subscription.
+    network_changes: Option<ChangeMonitor>,
 }
 
 impl Kernel {
+    /// Whether every service is bridged, and neither the network nor the firewall has changed since the last call.
+    pub(super) fn is_undisturbed(&mut self) -> bool {
+        let is_network_same = self.network_changes.as_mut().is_some_and(|it| !it.take_change());
+        let is_same = |it: &Installed| !it.monitor.take_change() && it.exclusions.is_empty();
+        self.installed.as_ref().is_some_and(is_same) && is_network_same
+    }
+
     /// Brings the rules, the tunnel and the routes up to date.
     pub(super) async fn ensure(
         &mut self,
         settings: &Settings,
         peers: &BTreeMap<NodeId, Endpoint>,
     ) -> Result<(), KernelError> {
+        if self.network_changes.is_none() {
+            self.network_changes = ChangeMonitor::with_routing().ok();
+        }
+
         let netlink = Netlink::open()?;
         let label = routing::tunnel_label(&netlink).await?.unwrap_or_default();
         if !label.is_empty() && label != settings.owner.label() {

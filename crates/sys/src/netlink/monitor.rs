@@ -1,4 +1,4 @@
-//! Notifications of link and address changes. They carry no details: the caller reads the state again, so a lost
+//! Notifications of changes to links, addresses and routes. They carry no details: the caller reads the state again, so a lost
 //! message loses no information.
 
 use std::io;
@@ -13,23 +13,34 @@ use rustix::io::Errno;
 use super::is_errno;
 
 /// Links, and addresses: `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV6_IFADDR`.
-const MULTICAST_GROUPS: u32 = 0x1 | 0x10 | 0x100;
+const INTERFACE_GROUPS: u32 = 0x1 | 0x10 | 0x100;
+/// Routes and routing rules: `RTMGRP_IPV4_ROUTE`, `RTMGRP_IPV4_RULE`, `RTMGRP_IPV6_ROUTE` and the bit of `RTNLGRP_IPV6_RULE`.
+const ROUTING_GROUPS: u32 = 0x40 | 0x80 | 0x400 | 0x4_0000;
 /// The receive buffer's size. The rest of a longer message is discarded.
 const BUFFER_CAPACITY: usize = 64;
 /// The maximum number of queued messages read in one call, so that a flood cannot block the task.
 const MAX_BATCH_MESSAGES: usize = 1000;
 
-/// A subscription to the kernel's link and address events.
+/// A subscription to the kernel's network events.
 pub struct ChangeMonitor {
     socket: TokioSocket,
     buffer: BytesMut,
 }
 
 impl ChangeMonitor {
-    /// Subscribes to all changes from now on.
+    /// Subscribes to the changes of links and addresses from now on.
     pub fn open() -> io::Result<Self> {
+        Self::subscribe(INTERFACE_GROUPS)
+    }
+
+    /// Also subscribes to routes and routing rules. The kernel does not report routes that vanish with their link or address.
+    pub fn with_routing() -> io::Result<Self> {
+        Self::subscribe(INTERFACE_GROUPS | ROUTING_GROUPS)
+    }
+
+    fn subscribe(groups: u32) -> io::Result<Self> {
         let mut socket = TokioSocket::new(NETLINK_ROUTE)?;
-        socket.socket_mut().bind(&SocketAddr::new(0, MULTICAST_GROUPS))?;
+        socket.socket_mut().bind(&SocketAddr::new(0, groups))?;
         Ok(Self { socket, buffer: BytesMut::with_capacity(BUFFER_CAPACITY) })
     }
 
@@ -43,6 +54,11 @@ impl ChangeMonitor {
             }
         }
         Ok(())
+    }
+
+    /// Whether anything may have changed since the last call. Does not wait.
+    pub fn take_change(&mut self) -> bool {
+        self.next().now_or_never().is_some()
     }
 
     /// Waits for one change.

@@ -91,6 +91,31 @@ async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
+async fn a_lasting_session_reconnects_after_a_change_of_tls_or_of_the_peers_links() {
+    let authority = Authority::new();
+    let [(settings_a, tls_a), (settings_b, _b)] = encrypted(1, &authority);
+    let mut moved = settings_a.clone();
+    moved.nodes[1].links[0] = reserve_port();
+    let a = Node::start(settings_a).await;
+    drop(Node::start(settings_b).await.answer_all());
+
+    let mut session = a.transport.fetcher().session(B);
+    let mut is_answered = async || {
+        let error = session.bridge(std::net::Ipv4Addr::LOCALHOST, false).await.unwrap_err();
+        error.problem == FetchErrorKind::Unserved
+    };
+    assert!(is_answered().await);
+
+    // The open connection would still work, although each change rules out a new one.
+    tls_a.send_replace(Tls::Required(Authority::new().identity("a")));
+    assert!(!is_answered().await);
+    tls_a.send_replace(Tls::Required(authority.identity("a")));
+    assert!(is_answered().await);
+    a.transport.set_nodes(&moved);
+    assert!(!is_answered().await);
+}
+
+#[tokio::test]
 async fn heartbeats_and_fetches_are_encrypted() {
     let authority = Authority::new();
     let [(mut settings_a, _a), (settings_b, _b)] = encrypted(1, &authority);

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_config::Config;
 use vipward_core::{Fact, Input, Timestamp, Urgency};
@@ -29,6 +29,7 @@ use self::schedule::Schedule;
 use super::discovery::{is_running, latest_load};
 use crate::daemon::admin::handler::AdminHandler;
 use crate::site::{self, file_list};
+use vipward_sys::tick;
 
 const TICK: Duration = Duration::from_secs(1);
 const REDISCOVERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -181,18 +182,18 @@ impl FactWatch {
     pub(crate) async fn run(mut self) {
         let mut requests = self.handler.facts.requested.subscribe();
         let mut disputed = self.handler.facts.disputed.clone();
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut due = Instant::now();
 
         loop {
             tokio::select! {
-                _ = ticks.tick() => {
+                () = sleep_until(due) => {
+                    due = tick::after(TICK);
                     let requested = *requests.borrow_and_update();
                     self.follow_reload().await;
                     self.requested = requested;
                     self.start_tests();
                 }
-                Ok(()) = requests.changed() => ticks.reset_immediately(),
+                Ok(()) = requests.changed() => due = Instant::now(),
                 Ok(()) = disputed.changed() => {
                     let disputed = disputed.borrow_and_update();
                     let urgent = disputed.iter().filter(|(_, urgency)| **urgency == Urgency::Now);

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
 use vipward_config::{Check, Config, Group};
 use vipward_core::{GroupId, NodeId, Timestamp};
 use vipward_host::update_if_changed;
@@ -25,6 +24,7 @@ pub(crate) use self::record::restore;
 use self::requests::Requests;
 use super::facts::Loaded;
 use crate::daemon::admin::handler::AdminHandler;
+use vipward_sys::tick;
 
 /// The time between trials, and between looks at the peers' requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -109,7 +109,7 @@ pub(crate) async fn run(handler: Arc<AdminHandler>, supply: watch::Sender<Supply
         liveness.save(&config, handler.me).await;
 
         tokio::select! {
-            () = sleep(POLL_INTERVAL), if is_needed => {}
+            () = tick::sleep(POLL_INTERVAL), if is_needed => {}
             Ok(()) = configs.changed() => {}
             Ok(()) = loads.changed() => {}
             else => return,
