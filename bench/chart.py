@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Draws docs/outage.svg from the table of client outages in docs/benchmarks.md."""
+"""Draws docs/outage.svg from the first table under "Client outage" in docs/benchmarks.md."""
 
 import re
 from collections.abc import Iterator
@@ -7,7 +7,7 @@ from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 ROW = re.compile(
-    r"^\| (.+) \| (Elastic IP|Secondary IP|Two Elastic IPs) \| ([\d,]+) \(.+\) \| ([\d,]+) \(.+\) \|", re.MULTILINE
+    r"^\| (.+) \| (Elastic IP|Secondary IP|Two Elastic IPs) \| ([\d,]+) \(\S+\) \| ([\d,]+) \(\S+\) \|", re.MULTILINE
 )
 COLOURS = {"vipward": "#0969da", "keepalived": "#8c959f"}
 WIDTH, LEFT, AXIS_WIDTH, BAR_HEIGHT = 850, 280, 500, 11
@@ -49,5 +49,6 @@ def chart(rows: list[tuple[str, str, str, str]]) -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    table = ROW.findall((DOCS / "benchmarks.md").read_text(encoding="utf-8"))
+    section = (DOCS / "benchmarks.md").read_text(encoding="utf-8").partition("## Client outage")[2]
+    table = ROW.findall(next(paragraph for paragraph in section.split("\n\n") if paragraph.startswith("|")))
     (DOCS / "outage.svg").write_text("\n".join(chart(table)), encoding="utf-8")

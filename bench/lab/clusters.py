@@ -1,56 +1,123 @@
-"""The clusters that the benchmarks measure, with the failover settings that `vipward init` writes."""
+"""The clusters that the benchmarks measure. `vipward init` writes their configuration, as in docs/install.md."""
 
+import shlex
+import tomllib
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
-from configuration import CLOUD_DEFAULTS, CONSISTENCY, Group, Settings, table  # type: ignore[attr-defined]
+from configuration import CONSISTENCY, Group, Settings, toml_value  # type: ignore[attr-defined]
 from host import Host
+from lab import Lab  # type: ignore[attr-defined]
+from scenarios import seamless
+from topology import API, BUCKET, link_address
+from waiting import wait_until
 from world import OWN_SECONDARY, PUBLIC
 
 VIPS = {"Elastic IP": PUBLIC[0], "Secondary IP": "10.0.1.50"}
+# The priorities that `init` writes.
 PRIORITIES = ({"lb-a": 200, "lb-b": 190}, {"lb-a": 190, "lb-b": 200})
 # The request of the comparative check that `init` writes, and of keepalived's weighted check.
 SITE_URL, SITE_TIMEOUT_SECONDS = "http://127.0.0.1:80/", 1
-HEARTBEAT_MS: int = CLOUD_DEFAULTS["heartbeat_ms"]
+HEARTBEAT_MS = 200
+# Assumed; see docs/internals/simulated-cloud.md.
+STORAGE_LATENCY_MS = {"GetObject": 25, "PutObject": 60}
 
 
-def active_standby(seamless: bool) -> tuple[Group, ...]:
-    return (Group("web", PRIORITIES[0], tuple(VIPS.values()), keys={"seamless": seamless}),)
+def active_standby(*, has_secondary_ip: bool = False) -> tuple[Group, ...]:
+    addresses = tuple(VIPS.values()) if has_secondary_ip else PUBLIC[:1]
+    return (Group("web", PRIORITIES[0], addresses, private_ip=OWN_SECONDARY),)
 
 
-def active_active(seamless: bool) -> tuple[Group, ...]:
+def active_active() -> tuple[Group, ...]:
     """One group for each Elastic IP. The short failback delay only spreads the VIPs sooner after the start."""
-    common = {"seamless": seamless, "preempt": True, "preempt_delay": "1s"}
-    keys = [{**common, "probe": {"http": f"http://{address}/"}} for address in PUBLIC]
+    keys = {"preempt": True, "preempt_delay": "1s"}
     return (
-        Group("web", PRIORITIES[0], PUBLIC[:1], keys=keys[0]),
-        Group("web-2", PRIORITIES[1], PUBLIC[1:], private_ip=OWN_SECONDARY, keys=keys[1]),
+        Group("web-1", PRIORITIES[0], PUBLIC[:1], private_ip=OWN_SECONDARY, keys=keys),
+        Group("web-2", PRIORITIES[1], PUBLIC[1:], private_ip={"lb-a": "10.0.1.22", "lb-b": "10.0.1.23"}, keys=keys),
     )
 
 
-def vipward_settings(groups: tuple[Group, ...], *, checks_site: bool = False, balancer: str = "nginx") -> Settings:
-    seamless = groups[0].keys["seamless"]
-    request = {"url": "http://127.0.0.1:80/", "headers": {"Content-Length": "vipward-check"}, "status": [400]}
-    checks = [
-        {"name": f"{balancer}-port", "http": request, "fatal": True},
-        {"name": f"{balancer}-process", "process": balancer, "grace": "auto" if seamless else "500ms", "fatal": True},
+@dataclass
+class Layout(Settings):  # type: ignore[misc]
+    """The answers to the questions of `init`. The defaults are those of the install guide."""
+
+    groups: tuple[Group, ...] = active_standby()
+    # Only its presence matters: `init` writes the keys. With None, the cluster has a witness.
+    arbiter: dict[str, str] | None = field(default_factory=lambda: {"kind": "s3"})
+    metadata: bool = True
+    heartbeat_ms: int = HEARTBEAT_MS
+    init_options: tuple[str, ...] = ()
+
+
+def prepare(lab: Lab) -> None:
+    """Prepares the machines and the site, for either program. nginx is running afterwards."""
+    seamless.prepare_site(lab)
+    for host in lab.balancers:
+        lab.cloud.assign(host, *(group.private_ip[host.name] for group in lab.settings.groups))
+        host.isolate_processes()
+        host.nginx.start()
+
+    for host in lab.balancers:
+        wait_until("nginx starts", host.files.loads)
+
+
+def start_vipward(lab: Lab) -> tuple[Host, Host]:
+    """Starts the daemons and the client after `prepare`. Returns the master and the standby of the first group."""
+    for operation, milliseconds in STORAGE_LATENCY_MS.items():
+        lab.cloud.fault("latency", operations=operation, seconds=milliseconds / 1000)
+
+    keys = adapted(lab, run_init(lab))
+    for host in lab:
+        host.configure("".join(f"{name} = {toml_value(value)}\n" for name, value in keys.items()))
+
+    master, standby = lab.start()
+    wait_until("the bridge is armed", lambda: all(map(seamless.is_ready, lab.balancers)))
+    return master, standby
+
+
+def run_init(lab: Lab) -> dict[str, Any]:
+    """Runs `init` on the first load balancer, where it discovers and tests the site. Returns the file's keys."""
+    layout, first, directory = lab.settings, lab.balancers[0], lab.directory / "init"
+    options = [
+        f"--dir={directory}",
+        "--nodes=" + ",".join(f"{host.name}={link_address(host.name, 0)}" for host in lab.balancers),
+        f"--arbiter=s3={BUCKET}" if layout.arbiter else f"--witness=witness={link_address('witness', 0)}",
+        f"--region={lab.world.region}",
+        f"--endpoint-url=http://{API}:4566",
+        *(["--active-active"] if len(layout.groups) > 1 else []),
+        *layout.init_options,
     ]
-    if seamless and balancer == "nginx":
-        checks.append({"name": "nginx-queue", "accept_queue": [80, 443], "fatal": True})
-    if checks_site:
-        timing = {"interval": "auto", "timeout": f"{SITE_TIMEOUT_SECONDS}s"}
-        checks.append({"name": "site", "http": SITE_URL, **timing, "comparative": True})
+    for group in layout.groups:
+        elastic_ip, *secondary_ips = group.addresses
+        private_ips = ",".join(group.private_ip.values())
+        options.append(f"--vip=elastic-ip={lab.world.allocations[elastic_ip]},{private_ips}")
+        options += [f"--probe=http://{elastic_ip}/", *(f"--vip=secondary-ip={address}" for address in secondary_ips)]
 
-    # `Settings.consistency` would also start the lab's own file monitor, which only the history checker needs.
-    files = ["/etc/nginx/nginx.conf", "/etc/nginx/conf.d/*"]
-    consistency = {"files": files, "ignore": CONSISTENCY["ignore"], "applied": CONSISTENCY["applied"]}
-    return Settings(**CLOUD_DEFAULTS, groups=groups, checks=tuple(checks), extra=table("[consistency]", consistency))
+    first.shell(shlex.join([str(first.binary), "init", *options]))
+    return tomllib.loads((directory / "vipward.toml").read_text(encoding="utf-8"))
 
 
-def probed_settings() -> Settings:
-    """The settings that `vipward init` writes."""
-    (group,) = active_standby(seamless=True)
-    group.keys["probe"] = {"http": f"http://{PUBLIC[0]}/", "interval": "auto"}
-    return vipward_settings((group,), checks_site=True)
+def adapted(lab: Lab, keys: dict[str, Any]) -> dict[str, Any]:
+    """Adds what the lab requires to the keys that `init` has written."""
+    layout = lab.settings
+    keys["security"] = {"key_file": str(lab.world.key)}
+    keys.setdefault("timing", {})["heartbeat_interval"] = f"{layout.heartbeat_ms}ms"
+    keys["cloud"] |= layout.cloud
+    if layout.arbiter:
+        keys["arbiter"]["prefix"] = f"{lab.directory.name}/"  # The runs share one bucket.
+    for written, group in zip(keys["groups"], layout.groups, strict=True):
+        written |= group.keys
+
+    # Each node's response contains its name, and run/ has the file that clients download.
+    keys["consistency"]["ignore"] = CONSISTENCY["ignore"]
+    keys["consistency"]["files"].append("!/etc/nginx/run/**")
+    return keys
+
+
+def vips(lab: Lab) -> dict[str, str]:
+    """The first group's addresses, by the kind of VIP."""
+    return {kind: address for kind, address in VIPS.items() if address in lab.settings.groups[0].addresses}
 
 
 def set_workers(host: Host, count: int) -> None:

@@ -1,4 +1,4 @@
-"""Measures the CPU time and memory of idle daemons with the settings of `init --seamless --probe`.
+"""Measures the CPU time, wake-ups and memory of idle daemons with the file that `init` writes in the install guide.
 
 vipward runs without and with many established connections. keepalived runs on the same hosts at the same time, with the
 same heartbeat interval and one `curl` check per second. The CPU time includes child processes.
@@ -37,7 +37,7 @@ OPEN_FILES = 8192
 FIRST_PORT = 10_000
 SETTLE_SECONDS = 6  # Outlasts the propagation delay of the first claim.
 MAX_RESIDENT_MIB = 32
-MAX_CPU_RATIO = 1.35  # The highest ratio that was published for 0.5.0, plus room for noise.
+MAX_CPU_RATIO = 0.8
 
 
 class Usage(NamedTuple):
@@ -45,7 +45,36 @@ class Usage(NamedTuple):
     connections: int
     core_percent: float
     keepalived_percent: float
+    wake_ups_per_second: float
+    keepalived_wake_ups_per_second: float
     resident_mib: float
+
+
+class WakeUps:
+    """Counts the voluntary context switches of a daemon's threads. Processes that start later are not counted."""
+
+    def __init__(self, pid: int) -> None:
+        self.pids = [pid, *children_of(pid)]
+        self.by_thread: dict[Path, int] = {}
+        self.sample()
+        self.initial = sum(self.by_thread.values())
+
+    def sample(self) -> None:
+        """A thread that has ended keeps its last count."""
+        for pid in self.pids:
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # A thread or the child has just ended.
+                for thread in Path(f"/proc/{pid}/task").iterdir():
+                    status = (thread / "status").read_text(encoding="utf-8")
+                    self.by_thread[thread] = int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+
+    def total(self) -> int:
+        return sum(self.by_thread.values()) - self.initial
+
+
+def children_of(pid: int) -> Iterator[int]:
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread has just ended.
+            yield from map(int, (thread / "children").read_bytes().split())
 
 
 def cpu_seconds(pid: int) -> float:
@@ -53,9 +82,9 @@ def cpu_seconds(pid: int) -> float:
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
     seconds = sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
-    for thread in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread or the child has just ended.
-            seconds += sum(cpu_seconds(int(child)) for child in (thread / "children").read_bytes().split())
+    for child in children_of(pid):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The child has just ended.
+            seconds += cpu_seconds(child)
     return seconds
 
 
@@ -63,22 +92,28 @@ def observe(master: Host, standby: Host, keepalived_on: dict[Host, Service], sec
     """Memory is the highest of one sample per second."""
     time.sleep(SETTLE_SECONDS)
     daemons = [master.daemon, standby.daemon, *keepalived_on.values()]
+    wake_ups = {daemon: WakeUps(daemon.process.pid) for daemon in daemons}
     started, before = now(), {daemon: cpu_seconds(daemon.process.pid) for daemon in daemons}
 
     resident = {master: 0.0, standby: 0.0}
     for _ in range(seconds):
         time.sleep(1)
         resident = {host: max(peak, host.rss_mib()) for host, peak in resident.items()}
+        for counter in wake_ups.values():
+            counter.sample()
 
     elapsed = now() - started
     shares = {daemon: 100 * (cpu_seconds(daemon.process.pid) - before[daemon]) / elapsed for daemon in daemons}
+    rates = {daemon: counter.total() / elapsed for daemon, counter in wake_ups.items()}
 
     verdict = master.status()["verdict"]
     demand(verdict["level"] == "ok", f"the cluster is not healthy: {verdict}")
     demand(master.group()["role"] == "master" and seamless.is_ready(master), "the master has changed")
 
+    connections = established(master)
     for role, host in (("master", master), ("standby", standby)):
-        yield Usage(role, established(host), shares[host.daemon], shares[keepalived_on[host]], resident[host])
+        ours, theirs = host.daemon, keepalived_on[host]
+        yield Usage(role, connections, shares[ours], shares[theirs], rates[ours], rates[theirs], resident[host])
 
 
 def established(host: Host) -> int:
@@ -92,7 +127,8 @@ def measure(lab: Lab, seconds: int) -> Iterator[Usage]:
         host.files.edit("events { worker_connections 4096; }", limits, "nginx.conf")
         host.files.edit("keepalive_timeout 60s", "keepalive_timeout 1d")
 
-    master, standby = seamless.start(lab)
+    clusters.prepare(lab)
+    master, standby = clusters.start_vipward(lab)
     lab.users.stop()
 
     # These daemons end with the lab's process namespace.
@@ -114,17 +150,23 @@ def measure(lab: Lab, seconds: int) -> Iterator[Usage]:
 
 def report(usages: list[Usage]) -> bool:
     """Returns whether all results meet the targets."""
-    print("| Node | Established connections | Share of one core | keepalived's share | Ratio | Resident memory |")
-    print("| --- | ---: | ---: | ---: | ---: | ---: |")
+    print(
+        "| Node | Connections on the master | Share of one core, vipward | Share of one core, keepalived | Ratio "
+        "| Wake-ups per second, vipward | Wake-ups per second, keepalived | Resident memory, vipward |"
+    )
+    print("| --- |" + " ---: |" * 7)
 
     is_met = True
-    for role, connections, share, baseline, resident in usages:
+    for role, connections, share, baseline, wake_ups, baseline_wake_ups, resident in usages:
         ratio = share / baseline
-        print(f"| {role} | {connections:,} | {share:.2f} % | {baseline:.2f} % | {ratio:.2f} | {resident:.1f} MiB |")
+        print(
+            f"| {role.capitalize()} | {connections:,} | {share:.2f} % | {baseline:.2f} % | {ratio:.2f} "
+            f"| {wake_ups:.0f} | {baseline_wake_ups:.0f} | {resident:.1f} MiB |"
+        )
         is_met &= ratio <= MAX_CPU_RATIO and resident <= MAX_RESIDENT_MIB
 
     if not is_met:
-        print(f"MISSED: at most {MAX_CPU_RATIO} times keepalived's CPU time, and {MAX_RESIDENT_MIB} MiB")
+        print(f"\nMISSED: at most {MAX_CPU_RATIO} times keepalived's CPU time, and {MAX_RESIDENT_MIB} MiB")
     return is_met
 
 
@@ -141,16 +183,17 @@ def lab_with(world: World, settings: Settings, directory: Path) -> Iterator[Lab]
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench/run --idle", description=__doc__)
     parser.add_argument("--seconds", type=int, default=30, help="the duration of each measurement")
-    seconds = parser.parse_args().seconds
-    if seconds < 1:
+    parser.add_argument("--witness", action="store_true", help="use a witness instead of the S3 arbiter")
+    arguments = parser.parse_args()
+    if arguments.seconds < 1:
         parser.error("--seconds must be at least 1")
 
     with tempfile.TemporaryDirectory(prefix="vipward-bench-") as directory:
         world = World(Path(directory))
-        settings = clusters.probed_settings()
+        settings = clusters.Layout(arbiter=None) if arguments.witness else clusters.Layout()
         try:
             with lab_with(world, settings, Path(directory, "vipward")) as lab:
-                usages = list(measure(lab, seconds))
+                usages = list(measure(lab, arguments.seconds))
         finally:
             world.end()
 

@@ -112,7 +112,6 @@ def install(lab: Lab, interval_seconds: float, *, checks_site: bool = False) -> 
             )  # fmt: skip
 
         host.daemon = service(host, text)
-        host.isolate_processes()  # A hook that is still retrying must not outlive the run.
 
 
 def service(host: Host, text: str) -> Service:
@@ -139,12 +138,10 @@ def start_beside(host: Host, peer: Host, priority: int, interval_seconds: float)
 
 
 def start(lab: Lab, interval_seconds: float, *, checks_site: bool = False) -> None:
-    """Starts both load balancers, one after the other so that their hooks do not race, and then the client."""
+    """After `clusters.prepare`, starts both daemons, one after the other so that their hooks do not race, and then the client."""
     install(lab, interval_seconds, checks_site=checks_site)
     addresses = [address for group in lab.settings.groups for address in group.addresses]
     for host in lab.balancers:
-        host.nginx.start()
-        wait_until("nginx starts", host.files.loads)
         host.start()
         wait_until("keepalived's check passes", lambda on=host: "VRRP_Script(http) succeeded" in log_of(on))
         if checks_site:

@@ -20,17 +20,15 @@ from typing import Any
 
 LAB = Path(__file__).resolve().parents[2] / "tests/lab"
 sys.path.insert(0, str(LAB))
+sys.path.append(str(LAB.with_name("lvs")))
 
 import keepalived  # noqa: E402
 import outage_report  # noqa: E402
 from lab import Lab  # type: ignore[attr-defined]  # noqa: E402
-from outage_events import EVENTS, SLOW_CLOUD_EVENTS, Series, measure, series_of  # noqa: E402
+from outage_events import DAEMONS, EVENTS, SLOW_CLOUD_EVENTS, Series, measure  # noqa: E402
 from records import now, read_lines  # noqa: E402
 from waiting import Unmet  # noqa: E402
 from world import World  # noqa: E402
-
-MIN_REST_SECONDS = 0.5
-GOLDEN_RATIO = 1.618034
 
 
 class Campaign:
@@ -38,12 +36,13 @@ class Campaign:
 
     def __init__(self, arguments: argparse.Namespace, directory: Path) -> None:
         self.runs: int = arguments.runs
-        self.series = [series for event in arguments.only for series in series_of(event, arguments.cloud)]
+        layout = {"has_witness": arguments.witness, "has_secondary_ip": arguments.secondary_ip}
+        self.series = [Series(event, arguments.cloud, each, **layout) for event in arguments.only for each in DAEMONS]
         self.path: Path = arguments.results or directory / "results.jsonl"
 
-        # Stored runs count only for the same binary and the same cloud delays.
+        # Stored runs count only for the same binary, cloud delays and layout.
         program = hashlib.sha256(Path(os.environ["VIPWARD"]).read_bytes()).hexdigest()[:12]
-        self.conditions = {"program": program, "cloud": arguments.cloud, "runs": self.runs}
+        self.conditions = {"program": program, "cloud": arguments.cloud, "runs": self.runs, **layout}
 
     def add(self, series: Series, run: int, outcome: dict[str, Any]) -> None:
         with self.path.open("a", encoding="utf-8") as file:
@@ -69,12 +68,9 @@ class Campaign:
 
 
 def run_once(world: World, series: Series, run: int, runs: int, records: Path) -> dict[str, Any]:
-    # Spreads the events over the intervals of the checks and heartbeats.
-    rest = MIN_REST_SECONDS + run * GOLDEN_RATIO % 1
-
-    lab = Lab(world, SimpleNamespace(number=0, title=series.name, settings=series.settings()), records)
+    lab = Lab(world, SimpleNamespace(number=0, title=series.name, settings=series.layout()), records)
     try:
-        return {"figures": measure(series, lab, series.profile(run, runs), rest)}
+        return {"figures": measure(series, lab, run, runs)}
     except Unmet as unmet:
         return {"failed": str(unmet)}
     finally:
@@ -117,9 +113,11 @@ def run_labs(count: int, directory: str) -> None:
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="bench/run --outage", description=__doc__)
-    parser.add_argument("--runs", type=int, default=10, help="runs of each event with each daemon")
+    parser.add_argument("--runs", type=int, default=5, help="runs of each event with each daemon")
     parser.add_argument("--cloud", choices=("realistic", "instant", "slow"), default="realistic")
     parser.add_argument("--only", nargs="+", choices=EVENTS, metavar="EVENT", help=", ".join(EVENTS))
+    parser.add_argument("--witness", action="store_true", help="use a witness instead of the S3 arbiter")
+    parser.add_argument("--secondary-ip", action="store_true", help="add a secondary IP to the Elastic IP's group")
     parser.add_argument("--at-once", type=int, default=1, metavar="N", help="clusters that share the CPUs")
     parser.add_argument("--results", type=Path, metavar="FILE", help="store each run here, and skip the stored runs")
     parser.add_argument("--report", action="store_true", help="only report the runs that --results has stored")
@@ -157,7 +155,7 @@ def main() -> int:
         print(json.dumps({"keepalived": keepalived.version(), "series": series, "missed": misses}))
     else:
         print(f"Medians, with the worst run in parentheses; {keepalived.version()}\n")
-        print(outage_report.tables(results), *(f"MISSED: {miss}" for miss in misses), sep="\n")
+        print(outage_report.tables(results), "", *(f"MISSED: {miss}" for miss in misses), sep="\n")
     return 1 if misses else 0
 
 

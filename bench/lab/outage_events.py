@@ -4,6 +4,7 @@ import contextlib
 import os
 import random
 import signal
+import socket
 import time
 from collections import Counter
 from dataclasses import asdict, dataclass, replace
@@ -11,20 +12,24 @@ from pathlib import Path
 
 import clusters
 import keepalived
+import phase
 import proxied_site
 from callers import PATTERN
 from cloud_profile import REALISTIC, SLOW, Profile
-from clusters import HEARTBEAT_MS, VIPS
-from configuration import Settings  # type: ignore[attr-defined]
+from clusters import HEARTBEAT_MS, Layout
 from helper import Helper
 from host import Host
 from lab import Lab  # type: ignore[attr-defined]
 from records import now
 from scenarios import seamless
+from topology import link_address
 from waiting import demand, wait_until
-from world import OWN_SECONDARY, PUBLIC
+from world import PUBLIC
 
-FAST_ADVERT_MS = 50
+FAST_HEARTBEAT_MS = 50
+STALL_INTERVALS = 2
+MIN_REST_SECONDS = 0.5
+GOLDEN_RATIO = 1.618034
 RESTART_SECONDS = 0.3
 API_OUTAGE_SECONDS = 8  # Outlasts the longest `grace`, so that the new master is elected without the API.
 WORKERS = 8
@@ -45,6 +50,8 @@ EVENTS = {
     "hang-api": f"nginx hangs; API down for {API_OUTAGE_SECONDS} s",
     "worker": f"One of {WORKERS} workers hangs for {WORKER_HANG_SECONDS} s",
     "silence": "The host dies",
+    "silence-fast": f"The host dies; {FAST_HEARTBEAT_MS} ms heartbeats",
+    "silence-late": "The host dies after a late heartbeat",
     "zone": "The host dies; API down; active-active",
     "planned": "Planned move",
     "backend": "Only the master loses its backend",
@@ -54,6 +61,7 @@ EVENTS = {
     "backend-haproxy": "Only the master loses its backend; HAProxy",
     "shared-backend": f"The nodes' only backend fails {SHARED_OUTAGES} times",
 }
+DAEMONS = ("vipward", "keepalived")
 SLOW_CLOUD_EVENTS = ("exit", "planned")
 MIN_GAP_SECONDS = 0.95 * SLOW.traffic_gap
 SLOW_CLOUD_DOWNLOAD_BYTES = 20 << 20  # At nginx's 2 MiB per second, a download outlasts the move.
@@ -68,7 +76,12 @@ class Series:
     event: str
     cloud: str
     daemon: str
-    interval_ms: int = HEARTBEAT_MS
+    has_witness: bool = False
+    has_secondary_ip: bool = False
+
+    @property
+    def interval_ms(self) -> int:
+        return FAST_HEARTBEAT_MS if self.event == "silence-fast" else HEARTBEAT_MS
 
     @property
     def seamless(self) -> bool:
@@ -76,11 +89,15 @@ class Series:
 
     @property
     def name(self) -> str:
-        return f"{self.event}-{self.daemon}-{self.interval_ms}ms"
+        return f"{self.event}-{self.daemon}"
 
     @property
     def has_backend(self) -> bool:
         return "backend" in self.event
+
+    @property
+    def loses_host(self) -> bool:
+        return self.event.startswith("silence")
 
     @property
     def balancer(self) -> str:
@@ -96,38 +113,40 @@ class Series:
             return replace(REALISTIC, traffic_lag=REALISTIC.traffic_lag * (1 - run / (runs - 1) if runs > 1 else 0.5))
         return SLOW if self.cloud == "slow" else None
 
-    def settings(self) -> Settings:
-        groups = (clusters.active_active if self.event == "zone" else clusters.active_standby)(self.seamless)
-        if self.daemon == "vipward":
-            settings = clusters.vipward_settings(groups, checks_site=self.has_backend, balancer=self.balancer)
-        else:
-            settings = Settings(groups=groups)
-        return replace(settings, client_ms=PROXIED_CLIENT_MS) if self.has_backend else settings
+    def layout(self) -> Layout:
+        layout = Layout(groups=clusters.active_standby(has_secondary_ip=self.has_secondary_ip))
+        layout.heartbeat_ms = self.interval_ms
+        if self.event == "zone":
+            layout.groups = clusters.active_active()
+        if self.has_witness:
+            layout.arbiter = None
+        if not self.seamless:
+            layout.init_options = ("--no-seamless",)
+        if self.has_backend:
+            layout.client_ms = PROXIED_CLIENT_MS
+        return layout
 
 
-def series_of(event: str, cloud: str) -> list[Series]:
-    """vipward's series, followed by those that it is compared with."""
-    intervals = (HEARTBEAT_MS, FAST_ADVERT_MS) if event == "silence" else (FAST_ADVERT_MS,)
-    return [Series(event, cloud, "vipward"), *(Series(event, cloud, "keepalived", each) for each in intervals)]
-
-
-def measure(series: Series, lab: Lab, profile: Profile | None, rest: float) -> Figures:
-    """The event happens `rest` seconds after the start."""
+def measure(series: Series, lab: Lab, run: int, runs: int) -> Figures:
+    """Runs with the same number have the same cloud delays and timing, whichever daemon they measure."""
     with proxied_site.backend(lab, series.balancer) if series.has_backend else contextlib.nullcontext():
-        return measure_event(series, lab, profile, rest)
+        return measure_event(series, lab, run, runs)
 
 
-def measure_event(series: Series, lab: Lab, profile: Profile | None, rest: float) -> Figures:
+def measure_event(series: Series, lab: Lab, run: int, runs: int) -> Figures:
     master, standby = start(series, lab)
-    if profile:
+    if profile := series.profile(run, runs):
         # To serve stale reads, the mock repeats all known reads before a change. Only vipward reads, so without
         # `exact`, the same call would take longer for vipward than for keepalived.
         lab.world.gateway.ask("profile", **asdict(replace(profile, exact=True)))
 
     started = now()
-    time.sleep(rest)
+    # Spreads the events over the intervals of the checks.
+    time.sleep(MIN_REST_SECONDS + run * GOLDEN_RATIO % 1)
     demand(not lab.cloud.attempts(since=started), "a VIP moved before the event")
 
+    if series.loses_host:
+        wait_for_time_of_death(series, master, standby, phase.of_run(run, runs))
     if series.event == "zone":
         return lose_zone(lab, master, standby)
     if series.event == "worker":
@@ -141,18 +160,15 @@ def measure_event(series: Series, lab: Lab, profile: Profile | None, rest: float
 
 def start(series: Series, lab: Lab) -> tuple[Host, Host]:
     """Starts the cluster and the client. Returns the master and the standby of the first group."""
-    for host in lab.balancers:
-        if series.event == "worker":
+    if series.event == "worker":
+        for host in lab.balancers:
             clusters.set_workers(host, WORKERS)
-        if series.event == "zone":
-            lab.cloud.assign(host, OWN_SECONDARY[host.name])
 
+    clusters.prepare(lab)
     if series.daemon == "keepalived":
         keepalived.start(lab, series.interval_ms / 1000, checks_site=series.has_backend)
-    elif series.seamless:
-        seamless.start(lab)
     else:
-        lab.start()
+        clusters.start_vipward(lab)
 
     if series.event == "zone":
         for host, address in zip(lab.balancers, PUBLIC, strict=True):
@@ -186,7 +202,7 @@ def inject(series: Series, lab: Lab, master: Host) -> None:
             proxied_site.refuse(lab, master)
         case "backend-drop":
             proxied_site.refuse(lab, master, verdict="drop")
-        case "silence":
+        case _ if series.loses_host:
             lose_host(master)
         case "planned" if series.daemon == "keepalived":
             master.stop()  # keepalived has no switchover command. It resigns when it stops, and nginx keeps running.
@@ -201,9 +217,26 @@ def report_exit(series: Series, master: Host) -> None:
 
 
 def lose_host(host: Host) -> None:
-    """Disconnects all links in one step, so that heartbeats and clients are affected at the same instant."""
-    host.filter.add("dead", into=["drop"], out=["drop"])
+    """The signals end heartbeats and responses immediately. The packet filter takes several milliseconds."""
     host.freeze()
+    host.filter.add("dead", into=["drop"], out=["drop"])
+
+
+def wait_for_time_of_death(series: Series, master: Host, standby: Host, fraction: float) -> None:
+    """Returns that fraction of an interval after a heartbeat, and causes the late heartbeat if the event has one."""
+    interval = series.interval_ms / 1000
+    protocol = socket.IPPROTO_TCP if series.daemon == "vipward" else phase.VRRP
+    phase.wait_for_heartbeat(standby.name, link_address(master.name, 0), protocol, interval)
+    heartbeat_at = now()
+
+    if series.event == "silence-late":
+        time.sleep(interval / 2)
+        standby.daemon.send(signal.SIGSTOP)
+        time.sleep(STALL_INTERVALS * interval)
+        standby.daemon.send(signal.SIGCONT)
+        heartbeat_at += (STALL_INTERVALS + 1) * interval
+
+    time.sleep(max(heartbeat_at + fraction * interval - now(), 0))
 
 
 def start_downloads(series: Series, lab: Lab, master: Host) -> dict[str, seamless.Callers]:
@@ -213,12 +246,14 @@ def start_downloads(series: Series, lab: Lab, master: Host) -> dict[str, seamles
 
     # EXEMPTION: on the slow cloud, no short requests reuse a fixed source port. If the gap drops the FIN of one such
     # request, the client's own kernel rejects the next with EADDRNOTAVAIL.
-    return {kind: seamless.Callers(lab, 10, beside=not is_slow, address=vip) for kind, vip in VIPS.items()}
+    return {
+        kind: seamless.Callers(lab, 10, beside=not is_slow, address=vip) for kind, vip in clusters.vips(lab).items()
+    }
 
 
 def measure_outage(series: Series, lab: Lab, master: Host, standby: Host) -> Figures:
     """The longest gap between responses, from the event until the traffic has followed the VIPs."""
-    downloads = start_downloads(series, lab, master) if series.seamless and series.event == "planned" else {}
+    downloads = start_downloads(series, lab, master) if series.event == "planned" else {}
     if downloads:
         lab.users.settled()
 
@@ -233,7 +268,7 @@ def measure_outage(series: Series, lab: Lab, master: Host, standby: Host) -> Fig
         inject(series, lab, master)
 
     moves = (series.event, series.daemon) != ("restart", "vipward")
-    for address in VIPS.values():
+    for address in clusters.vips(lab).values():
         if moves:
             move = wait_until("the VIP moves", lambda vip=address: lab.cloud.moves(vip, since=since))[0]
             time.sleep(max(move["at"] + move.get("lag", 0) - now(), 0))
@@ -243,9 +278,21 @@ def measure_outage(series: Series, lab: Lab, master: Host, standby: Host) -> Fig
     if series.cloud == "slow":
         require_gap(lab, figures)
 
+    if series.loses_host:
+        early = [call for call in lab.cloud.attempts(standby.name, since - 1) if call["arrived"] < since]
+        demand(not early, "the standby claimed a VIP before the death")
+        for kind, address in clusters.vips(lab).items():
+            figures[kind]["claim_ms"] = round((first_claim_at(lab, address, since) - since) * 1000, 1)
+
     for kind, callers in downloads.items():
         figures[kind]["broken"] = len(callers.end()["broken"])
     return figures
+
+
+def first_claim_at(lab: Lab, address: str, since: float) -> float:
+    """When the API received the first request to move this VIP."""
+    key = lab.world.ids.get(address, address)
+    return float(next(call["arrived"] for call in lab.cloud.attempts(since=since) if call["address"] == key))
 
 
 def require_gap(lab: Lab, figures: Figures) -> None:
@@ -261,10 +308,11 @@ def stop_client(lab: Lab, since: float) -> Figures:
     lab.users.stop()
 
     figures = {}
-    for kind, address in VIPS.items():
+    for kind, address in clusters.vips(lab).items():
         errors = Counter(request["error"] for request in lab.users.lost(since - 0.1, address))
         figures[kind] = {
             "outage_ms": round(lab.users.outage_ms(since - 0.25, address), 1),
+            "failed": errors.total(),
             "refused": errors["refused"],
             "unanswered": errors["timeout"],
             "reset": errors["reset"] + errors["closed"] + errors["EPIPE"],
@@ -273,14 +321,15 @@ def stop_client(lab: Lab, since: float) -> Figures:
 
 
 def lose_backend(series: Series, lab: Lab, master: Host, standby: Host) -> Figures:
-    """Adds the time until the last keep-alive client is served again."""
+    """Adds the time until the last keep-alive client is served again, and the connections that were cut."""
     with proxied_site.keep_alive_clients(lab) as clients:
         since = now()
         figures = measure_outage(series, lab, master, standby)
 
-        for kind, reports in proxied_site.wait_until_served(clients).items():
+        for kind, reports in proxied_site.wait_until_served(lab, clients).items():
             served_at = max(report["served_since"] for report in reports)
             figures[kind]["keep_alive_ms"] = round((served_at - since) * 1000, 1)
+            figures[kind]["cuts"] = sum(report["cuts"] for report in reports)
     return figures
 
 
@@ -294,10 +343,10 @@ def fail_shared_backend(lab: Lab) -> Figures:
             time.sleep(chance.uniform(*SHARED_OUTAGE_SECONDS))
             proxied_site.refuse(lab)
             time.sleep(chance.uniform(*SHARED_PAUSE_SECONDS))
-        reports = proxied_site.wait_until_served(clients)
+        reports = proxied_site.wait_until_served(lab, clients)
 
     figures = stop_client(lab, since)
-    for kind, address in VIPS.items():
+    for kind, address in clusters.vips(lab).items():
         figures[kind]["moves"] = len(lab.cloud.moves(address, since=since))
         figures[kind]["broken"] = sum(report["cuts"] for report in reports[kind])
     return figures
@@ -319,7 +368,7 @@ def hang_worker(series: Series, lab: Lab, master: Host) -> Figures:
             last_ok = now()
 
     figures = stop_client(lab, since)
-    for kind, address in VIPS.items():
+    for kind, address in clusters.vips(lab).items():
         failed = [not request["server"] for request in lab.users.requests(since, address) if request["at"] < until]
         figures[kind]["failed_percent"] = round(100 * sum(failed) / len(failed), 3)
         if has_status:
@@ -348,4 +397,4 @@ def lose_zone(lab: Lab, master: Host, survivor: Host) -> Figures:
     demand(lab.cloud.holder() == master.name, "the VIP moved while the API was down")
     slowest = max(request["took"] for request in requests)
     unanswered = sum(request["server"] != survivor.name for request in requests)
-    return {BOTH_VIPS: {"outage_ms": round(slowest * 1000, 1), "unanswered": unanswered}}
+    return {BOTH_VIPS: {"outage_ms": round(slowest * 1000, 1), "failed": unanswered, "unanswered": unanswered}}

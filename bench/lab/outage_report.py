@@ -2,21 +2,23 @@
 
 import statistics
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from cloud_profile import SLOW
 from clusters import VIPS
-from outage_events import BOTH_VIPS, EVENTS, WORKER_HANG_SECONDS, Figures, Series, series_of
+from outage_events import BOTH_VIPS, DAEMONS, EVENTS, WORKER_HANG_SECONDS, Figures, Series
 
 # The targets apply to the medians of vipward with `seamless`.
 MAX_OUTAGE_MS = {"restart": 50, "exit": 50, "crash": 50, "api": 50, "hang": 300, "hang-api": 300, "zone": 600}
 MIN_RATIO = {"exit": 50, "crash": 50, "hang": 15}
 MIN_RATIO |= {event: 2 for event in EVENTS if event.startswith("backend")}
 MIN_KEEP_ALIVE_RATIO = 2
+# By how much a dead host's outage may exceed keepalived's.
+MAX_EXCESS_MS = {"silence": 0, "silence-fast": 0, "silence-late": 1500}
 MAX_FAILED_PERCENT = 0.5
 # On the slow cloud, the targets apply to every run.
 MAX_SLOW_CLOUD_OUTAGE_MS = SLOW.traffic_gap * 1000 + 100
-ERRORS = ("refused", "unanswered", "reset", "broken")
+ERRORS = ("refused", "unanswered", "reset")
 # The completed runs of each series, by their number.
 Results = dict[Series, dict[int, Figures]]
 
@@ -37,7 +39,7 @@ class Sample:
 
     def cell(self, key: str = "outage_ms", digits: int = 0) -> str:
         values = self.values(key)
-        return f"{self.median(key):,.{digits}f} ({max(values):,.{digits}f})" if values else ""
+        return f"{self.median(key):,.{digits}f} ({max(values):,.{digits}f})" if values else "–"
 
 
 @dataclass
@@ -49,8 +51,10 @@ class Comparison:
 
     @property
     def title(self) -> str:
-        rival = self.theirs.series
-        return EVENTS[rival.event] + (f"; {rival.interval_ms} ms adverts" if rival.event == "silence" else "")
+        return EVENTS[self.ours.series.event]
+
+    def cells(self, *keys: str, digits: int = 0) -> list[str]:
+        return [sample.cell(key, digits) for key in keys for sample in (self.ours, self.theirs)]
 
     @property
     def ratio(self) -> float:
@@ -58,7 +62,7 @@ class Comparison:
 
     @property
     def lead_ms(self) -> float:
-        """By how much vipward is faster: the median over pairs of runs with the same cloud delay."""
+        """By how much vipward is faster: the median over pairs of runs with the same cloud delay and timing."""
         ours, theirs, kind = self.ours.runs, self.theirs.runs, self.ours.kind
         shared = ours.keys() & theirs.keys()
         return statistics.median(theirs[run][kind]["outage_ms"] - ours[run][kind]["outage_ms"] for run in shared)
@@ -77,8 +81,8 @@ class Comparison:
             yield f"the outage exceeds {MAX_OUTAGE_MS[event]} ms"
         if event in MIN_RATIO and self.ratio < MIN_RATIO[event]:
             yield f"the outage is not {MIN_RATIO[event]} times shorter than keepalived's"
-        if event == "silence" and ours.series.interval_ms == self.theirs.series.interval_ms and self.lead_ms < 0:
-            yield "vipward is slower than keepalived"
+        if event in MAX_EXCESS_MS and -self.lead_ms > MAX_EXCESS_MS[event]:
+            yield f"the outage exceeds keepalived's by {-self.lead_ms:,.0f} ms; the limit is {MAX_EXCESS_MS[event]:,} ms"
 
         if event in MAX_OUTAGE_MS | MIN_RATIO and event != "zone" and ours.median("refused") > 0:
             yield "connections were refused"
@@ -106,7 +110,7 @@ def samples(results: Results) -> list[Sample]:
 
 def comparisons(results: Results) -> Iterator[Comparison]:
     for sample in samples(results):
-        ours = series_of(sample.series.event, sample.series.cloud)[0]
+        ours = replace(sample.series, daemon="vipward")
         if sample.series != ours and results[ours].keys() & sample.runs.keys():
             yield Comparison(Sample(ours, sample.kind, results[ours]), sample)
 
@@ -122,38 +126,41 @@ def misses(results: Results, runs: int) -> Iterator[str]:
             yield from (f"{pair.title}, {pair.ours.kind}: {miss}" for miss in missed)
 
 
-def table(header: list[str], rows: list[list[str]]) -> str:
-    alignment = ["---", "---"] + ["---:"] * (len(header) - 2)
-    return "\n".join(f"| {' | '.join(row)} |" for row in (header, alignment, *rows)) if rows else ""
+def table(subjects: list[str], figures: list[str], rows: list[list[str]]) -> str:
+    alignment = ["---"] * len(subjects) + ["---:"] * len(figures)
+    return "\n".join(f"| {' | '.join(row)} |" for row in (subjects + figures, alignment, *rows)) if rows else ""
+
+
+def for_both(*figures: str) -> list[str]:
+    return [f"{figure}, {daemon}" for figure in figures for daemon in DAEMONS]
 
 
 def tables(results: Results) -> str:
-    """Markdown tables. The first has the format that bench/chart.py reads."""
-    outages, workers, keep_alive, shared = [], [], [], []
+    """The Markdown tables of docs/benchmarks.md, and the kinds of errors. bench/chart.py reads the first table."""
+    outages, claims, workers, backends, shared = [], [], [], [], []
     for pair in comparisons(results):
-        ours, theirs = pair.ours, pair.theirs
-        if ours.series.event == "worker":
-            shares = [sample.cell("failed_percent", 2) for sample in (ours, theirs)]
-            workers.append([pair.title, ours.kind, *shares, ours.cell("status_ok_seconds", 1)])
-        elif ours.series.event == "shared-backend":
-            counts = [f"{sample.median(key):.0f}" for key in ("moves", "broken") for sample in (ours, theirs)]
-            shared.append([pair.title, ours.kind, *counts])
+        series, subject = pair.ours.series, [pair.title, pair.ours.kind]
+        if series.event == "worker":
+            workers.append([*subject, *pair.cells("failed_percent", digits=2), pair.ours.cell("status_ok_seconds", 1)])
+        elif series.event == "shared-backend":
+            shared.append([*subject, *pair.cells("moves", "broken")])
+        elif series.has_backend:
+            backends.append([*subject, *pair.cells("outage_ms", "keep_alive_ms", "failed", "cuts")])
         else:
-            advantage = [f"{pair.ratio:,.1f}", f"{pair.lead_ms:,.0f}"]
-            outages.append([pair.title, ours.kind, ours.cell(), theirs.cell(), *advantage])
+            outages.append([*subject, *pair.cells("outage_ms", "failed", "broken")])
 
-        if ours.values("keep_alive_ms"):
-            cells = [sample.cell("keep_alive_ms") for sample in (ours, theirs)]
-            keep_alive.append([pair.title, f"{ours.kind}, keep-alive clients", *cells])
+        if series.loses_host:
+            claims.append([*subject, *pair.cells("claim_ms"), f"{pair.lead_ms:+,.0f}"])
 
     errors = [[each.series.name, each.kind, str(len(each.runs)), *map(each.cell, ERRORS)] for each in samples(results)]
 
-    subject = ["Event on the master", "VIP"]
+    subject, gap, losses = ["Event on the master", "VIP"], "Longest gap", ("Failed requests", "Broken connections")
     texts = (
-        table([*subject, "vipward, ms", "keepalived, ms", "Ratio", "vipward's lead in paired runs, ms"], outages),
-        table([*subject, "vipward, % failed", "keepalived, % failed", "Status last OK after, s"], workers),
-        table([*subject, "vipward, ms", "keepalived, ms"], keep_alive),
-        table(["Event", "VIP", "vipward, moves", "keepalived, moves", "vipward, cuts", "keepalived, cuts"], shared),
-        table(["Series", "VIP", "Runs", "Refused", "Unanswered", "Reset", "Long connections broken"], errors),
+        table(subject, for_both(gap, *losses), outages),
+        table(subject, [*for_both("Death to claim"), "vipward's lead in the outage"], claims),
+        table(subject, [*for_both("% failed"), "Status last OK after, s"], workers),
+        table(subject, for_both(gap, "Keep-alive outage", *losses), backends),
+        table(["Event", "VIP"], for_both("Moves", "Broken connections"), shared),
+        table(["Series", "VIP"], ["Runs", "Refused", "Unanswered", "Reset"], errors),
     )
     return "\n\n".join(filter(None, texts))

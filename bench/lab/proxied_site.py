@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from clusters import VIPS
+import clusters
 from helper import Helper
 from host import Host, Service
 from lab import Lab  # type: ignore[attr-defined]
@@ -49,7 +49,10 @@ def backend(lab: Lab, balancer: str) -> Iterator[None]:
 
     with running(lab, "witness", "backend") as helper:
         helper.ask("listen", address=ADDRESS, port=PORT)
-        yield
+        try:
+            yield
+        finally:
+            refuse(lab)
 
 
 def use_haproxy(host: Host) -> None:
@@ -69,17 +72,17 @@ def deploy_change(lab: Lab) -> None:
 def refuse(lab: Lab, *hosts: Host, verdict: str = "reject with tcp reset") -> None:
     """The backend refuses exactly these load balancers from now on."""
     rules = [f"ip saddr {link_address(host.name, 0)} tcp dport {PORT} {verdict}" for host in hosts]
-    lab.witness.filter.add("backend", into=rules)
+    lab.world.hosts["witness"].filter.add("backend", into=rules)
 
 
 @contextlib.contextmanager
 def keep_alive_clients(lab: Lab) -> Iterator[Helper]:
-    with running(lab, "client", "keep_alive_client", *VIPS.values()) as clients:
-        wait_until_served(clients)
+    with running(lab, "client", "keep_alive_client", *clusters.vips(lab).values()) as clients:
+        wait_until_served(lab, clients)
         yield clients
 
 
-def wait_until_served(clients: Helper) -> dict[str, list[dict[str, Any]]]:
+def wait_until_served(lab: Lab, clients: Helper) -> dict[str, list[dict[str, Any]]]:
     """Returns the reports of the keep-alive clients, by the kind of VIP."""
 
     def reports_if_served() -> list[dict[str, Any]]:
@@ -87,4 +90,6 @@ def wait_until_served(clients: Helper) -> dict[str, list[dict[str, Any]]]:
         return reports if all(report["served_since"] for report in reports) else []
 
     reports = wait_until("every keep-alive client is served", reports_if_served)
-    return {kind: [report for report in reports if report["address"] == vip] for kind, vip in VIPS.items()}
+    return {
+        kind: [report for report in reports if report["address"] == vip] for kind, vip in clusters.vips(lab).items()
+    }

@@ -7,7 +7,6 @@ import argparse
 import statistics
 import sys
 import tempfile
-from dataclasses import replace
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests/lab"))
@@ -16,7 +15,6 @@ import clusters
 from host import Host
 from idle import lab_with
 from lab import Lab  # type: ignore[attr-defined]
-from scenarios import seamless
 from waiting import demand, wait_until
 from world import World
 
@@ -38,7 +36,8 @@ def resources(host: Host) -> dict[str, float]:
 
 
 def soak(lab: Lab, moves: int) -> Samples:
-    master, standby = seamless.start(lab)
+    clusters.prepare(lab)
+    master, standby = clusters.start_vipward(lab)
     samples: Samples = {}
 
     for _ in range(moves):
@@ -78,7 +77,7 @@ def main() -> int:
     if moves < MIN_MOVES:
         parser.error(f"--moves must be at least {MIN_MOVES}")
 
-    settings = replace(clusters.probed_settings(), propagation_delay_ms=0, client_ms=100)
+    settings = clusters.Layout(cloud={"propagation_delay": "0s"}, client_ms=100)
     with tempfile.TemporaryDirectory(prefix="vipward-bench-") as directory:
         world = World(Path(directory))
         try:

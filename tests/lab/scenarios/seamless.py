@@ -73,8 +73,8 @@ def is_ready(master):
     return True
 
 
-def start(lab):
-    """A cluster that keeps connections, each balancer with a large file whose bytes are known."""
+def prepare_site(lab: Lab) -> None:
+    """Gives each load balancer a TLS listener, and a large file whose bytes are known."""
     pattern = bytes(range(251)) * 4096
     for node in lab.balancers:
         (node.files / "run/big").write_bytes((pattern * 13)[: 12 << 20])
@@ -82,6 +82,11 @@ def start(lab):
         files = ["-keyout", node.files / "ssl/tls.key", "-out", node.files / "ssl/tls.pem"]
         kind = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=service"]
         subprocess.run(["openssl", "req", "-x509", *kind, *files], check=True, capture_output=True)
+
+
+def start(lab):
+    """A cluster that keeps connections, with the site of `prepare_site`."""
+    prepare_site(lab)
     master, standby = lab.start()
     wait_until("the bridge is armed", lambda: all(is_ready(node) for node in lab.balancers), within=60)
     return master, standby
