@@ -2,10 +2,11 @@
 
 import shlex
 import tomllib
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from cloud_profile import STORAGE, Profile
 from configuration import CONSISTENCY, Group, Settings, toml_value  # type: ignore[attr-defined]
 from host import Host
 from lab import Lab  # type: ignore[attr-defined]
@@ -20,8 +21,6 @@ PRIORITIES = ({"lb-a": 200, "lb-b": 190}, {"lb-a": 190, "lb-b": 200})
 # The request of the comparative check that `init` writes, and of keepalived's weighted check.
 SITE_URL, SITE_TIMEOUT_SECONDS = "http://127.0.0.1:80/", 1
 HEARTBEAT_MS = 200
-# Assumed; see docs/internals/simulated-cloud.md.
-STORAGE_LATENCY_MS = {"GetObject": 25, "PutObject": 60}
 
 
 def active_standby(*, has_secondary_ip: bool = False) -> tuple[Group, ...]:
@@ -62,11 +61,15 @@ def prepare(lab: Lab) -> None:
         wait_until("nginx starts", host.files.loads)
 
 
+def delay_cloud(lab: Lab, profile: Profile) -> None:
+    """Applies the profile's delays to EC2. S3 always has its assumed delays."""
+    profile = replace(profile, storage_read=STORAGE.storage_read, storage_write=STORAGE.storage_write)
+    lab.world.gateway.ask("profile", **asdict(profile))
+
+
 def start_vipward(lab: Lab) -> tuple[Host, Host]:
     """Starts the daemons and the client after `prepare`. Returns the master and the standby of the first group."""
-    for operation, milliseconds in STORAGE_LATENCY_MS.items():
-        lab.cloud.fault("latency", operations=operation, seconds=milliseconds / 1000)
-
+    delay_cloud(lab, Profile())
     keys = adapted(lab, run_init(lab))
     for host in lab:
         host.configure("".join(f"{name} = {toml_value(value)}\n" for name, value in keys.items()))

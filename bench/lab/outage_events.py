@@ -7,7 +7,7 @@ import signal
 import socket
 import time
 from collections import Counter
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import clusters
@@ -138,7 +138,7 @@ def measure_event(series: Series, lab: Lab, run: int, runs: int) -> Figures:
     if profile := series.profile(run, runs):
         # To serve stale reads, the mock repeats all known reads before a change. Only vipward reads, so without
         # `exact`, the same call would take longer for vipward than for keepalived.
-        lab.world.gateway.ask("profile", **asdict(replace(profile, exact=True)))
+        clusters.delay_cloud(lab, replace(profile, exact=True))
 
     started = now()
     # Spreads the events over the intervals of the checks.

@@ -68,9 +68,13 @@ class Client(threading.Thread):
         """Whether connections have succeeded for this long, after `since` and after the last failure."""
         return max(self.served, default=0) - max([since, *self.failed]) >= seconds
 
+    def failures(self, since: float) -> list[float]:
+        """The start times of the failed connections, including those in progress at `since`."""
+        return [started for started in self.failed if started > since - TIMEOUT_SECONDS]
+
     def outage_ms(self, since: float) -> float:
-        """The time from the first failed connection to the last, including those in progress at `since`."""
-        failed = [started for started in self.failed if started > since - TIMEOUT_SECONDS]
+        """The time from the first failed connection to the last."""
+        failed = self.failures(since)
         return 1000 * (max(failed) - min(failed) + INTERVAL_SECONDS) if failed else 0
 
     def close(self) -> None:

@@ -6,110 +6,109 @@ docs/benchmarks.md describes the method. The exit code is 1 if a run fails or a 
 import argparse
 import os
 import resource
-import socket
-import struct
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 from statistics import median
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-sys.path += [str(REPOSITORY / "tests/lvs"), str(REPOSITORY / "tests/lab")]
+sys.path += [str(REPOSITORY / "tests/lvs"), str(REPOSITORY / "tests/lab"), str(REPOSITORY / "bench/lab")]
 
+import connections  # noqa: E402
 import network  # noqa: E402
+import phase  # noqa: E402
 from cluster import TIMING, fresh  # type: ignore[attr-defined]  # noqa: E402
 from connections import Connections, outcomes  # type: ignore[attr-defined]  # noqa: E402
 from director import ADDRESS, SERVERS  # noqa: E402
-from host import LINK_PORT  # noqa: E402
 from lvs_client import Client  # noqa: E402
 from lvs_setups import (  # noqa: E402
-    CHECK_INTERVAL_MS,
     HEARTBEAT_MS,
     MASTER,
     PORT,
     STANDBY,
+    InstalledKeepalived,
+    InstalledVipward,
+    InstalledVipwardWithWitness,
     Keepalived,
     Setup,
     Vipward,
-    VipwardWithInitChecks,
 )
-from records import Lines, read_lines  # noqa: E402
+from records import Lines, now, read_lines  # noqa: E402
 from waiting import demand, wait_until  # noqa: E402
 
 CONNECTIONS = 1000
+MAX_DEAD_SERVER_RATIO = 0.5
 MIN_SURVIVORS = 990  # In every planned move.
-TOLERANCE, TOLERANCE_MS = 0.1, 50  # The larger applies.
+TOLERANCE, TOLERANCE_MS = 0.1, 50  # Of a planned move's outage. The larger applies.
 WARM_UP_SECONDS, RECOVERY_SECONDS = 2, 1
+SURVIVOR_TIMEOUT_SECONDS = 4  # Allows for four retransmissions.
 RUN_LIMIT_SECONDS = 600
 SAMPLES = "samples.jsonl"
-SYN, PUSH = 0x02, 0x08
+PROGRAMS = ("vipward", "keepalived")
+# The fields of a `Result`, with the event, the program and the run.
+Sample = dict[str, Any]
 
 
-class Sample(NamedTuple):
-    event: str
-    program: str
+class Result(NamedTuple):
     outage_ms: float
-    survivors: int
+    failed: int
+    broken: int
+    claim_ms: float | None
 
 
-def wait_for_packet(receiver: str, protocol: int, tcp_port: int, tcp_flag: int) -> None:
-    """Returns when the master's next packet of this kind arrives."""
-    deadline = time.monotonic() + 10
-    with network.inside(receiver), socket.socket(socket.AF_INET, socket.SOCK_RAW, protocol) as listener:
-        listener.connect((network.ADDRESSES[MASTER], 0))
-        listener.settimeout(10)
+def kill_director(setup: Setup, fraction: float) -> float:
+    """Returns the time from the death to the first claim, in milliseconds."""
+    phase.wait_for_heartbeat(STANDBY, network.ADDRESSES[MASTER], setup.heartbeat_protocol, HEARTBEAT_MS / 1000)
+    time.sleep(fraction * HEARTBEAT_MS / 1000)
 
-        while time.monotonic() < deadline:
-            packet = listener.recv(100)
-            if protocol != socket.IPPROTO_TCP:
-                return
-            port, flags = struct.unpack_from("!2xH9xB", packet, offset=20)
-            if port == tcp_port and flags & tcp_flag:
-                return
-    raise TimeoutError(f"{receiver} received no packet from {MASTER} on port {tcp_port}")
-
-
-def kill_director(setup: Setup, phase: float) -> None:
-    wait_for_packet(STANDBY, setup.heartbeat_protocol, LINK_PORT, PUSH)
-    time.sleep(phase * HEARTBEAT_MS / 1000)
-
-    setup[MASTER].fail()
+    died: float = setup[MASTER].fail()
     wait_until("the standby takes over", lambda: setup.receives_traffic(STANDBY))
+    return 1000 * (setup.claims(since=died)[0] - died)
 
 
-def kill_server(setup: Setup, phase: float) -> None:
+def kill_server(setup: Setup, fraction: float) -> None:
     server = SERVERS[-1]
-    wait_for_packet(server, socket.IPPROTO_TCP, PORT, SYN)
-    time.sleep(phase * CHECK_INTERVAL_MS / 1000)
+    phase.wait_for_tcp_check(server, network.ADDRESSES[MASTER], PORT)
+    time.sleep(fraction * setup.check_interval_seconds)
 
     network.cut(server)
-    wait_until(f"the master removes {server}", lambda: server not in setup.servers_of(MASTER))
+    wait_until(f"the master stops using {server}", lambda: server not in setup.servers_of(MASTER))
 
 
-def move(setup: Setup, _phase: float) -> None:
+def move(setup: Setup, _fraction: float) -> None:
     setup.switch_over()
     wait_until("the standby takes over", lambda: setup.receives_traffic(STANDBY))
 
 
-INIT_EVENT = "The same, with the checks that `init` writes"
-EVENTS = {
-    "The director dies": kill_director,
-    "One of three real servers dies": kill_server,
-    INIT_EVENT: kill_server,
-    "Planned move": move,
+EVENTS: dict[str, Callable[[Setup, float], float | None]] = {
+    "director": kill_director,
+    "server": kill_server,
+    "server-short-check": kill_server,
+    "planned": move,
 }
-PROGRAMS: dict[str, type[Setup]] = {"vipward": Vipward, "keepalived": Keepalived}
+TITLES = {
+    "director": "The director dies",
+    "server": "One of three real servers dies",
+    "server-short-check": "The same, with a short TCP check",
+    "planned": "Planned move",
+}
 
 
-def setups_of(event: str) -> dict[str, type[Setup]]:
-    return {"vipward": VipwardWithInitChecks} if event == INIT_EVENT else PROGRAMS
+def setups_of(event: str, has_witness: bool) -> dict[str, type[Setup]]:
+    if event == "server-short-check":
+        return {"vipward": Vipward, "keepalived": Keepalived}
+    return {
+        "vipward": InstalledVipwardWithWitness if has_witness else InstalledVipward,
+        "keepalived": InstalledKeepalived,
+    }
 
 
-def measure(setup: Setup, event: str, phase: float) -> tuple[float, int]:
-    """The outage and the survivors. A death occurs the fraction `phase` of an interval after a heartbeat or check."""
+def measure(setup: Setup, event: str, fraction: float) -> Result:
+    """A death occurs that fraction of an interval after a heartbeat or a TCP check."""
     with closing(Connections(ADDRESS, PORT, CONNECTIONS)) as established:
         with closing(Client(ADDRESS, PORT)) as client:
             started = time.monotonic()
@@ -117,61 +116,74 @@ def measure(setup: Setup, event: str, phase: float) -> tuple[float, int]:
             demand(setup.receives_traffic(MASTER), "the VIP moved before the event; is this machine busy?")
 
             before = time.monotonic()
-            EVENTS[event](setup, phase)
+            claim_ms = EVENTS[event](setup, fraction)
             after = time.monotonic()
             wait_until("the client is served again", lambda: client.is_served(after, RECOVERY_SECONDS))
 
-        return client.outage_ms(before), outcomes([established])[0]["alive"]
+        broken = CONNECTIONS - outcomes([established])[0]["alive"]
+        return Result(client.outage_ms(before), len(client.failures(before)), broken, claim_ms)
 
 
-def run_in_guest(runs: int, write_delay_ms: int) -> None:
-    network.run("modprobe", "-a", "ip_vs", "ip_vs_rr", "veth", "bridge", "ipip", "vxlan")
+def run_in_guest(options: argparse.Namespace) -> None:
+    network.run("modprobe", "-a", "ip_vs", "ip_vs_rr", "ip_vs_mh", "veth", "bridge", "ipip", "vxlan")
     resource.setrlimit(resource.RLIMIT_NOFILE, (8192, 8192))
     TIMING.update(heartbeat_interval=f"{HEARTBEAT_MS}ms", misses=3)  # VRRP always waits for three adverts.
+    connections.PATIENCE_SECONDS = SURVIVOR_TIMEOUT_SECONDS  # type: ignore[attr-defined]
     samples = Lines(SAMPLES)
 
-    for run in range(1, runs + 1):
-        for event, action in EVENTS.items():
-            for program, kind in sorted(setups_of(event).items(), reverse=run % 2 == 0):
-                with kind(fresh(Path.cwd() / f"{run}-{action.__name__}-{kind.__name__}")) as setup:
-                    setup.delay_writes(write_delay_ms)
-                    sample = Sample(event, program, *measure(setup, event, phase=(run - 0.5) / runs))
+    for run in range(options.runs):
+        for event in options.only:
+            for program, kind in sorted(setups_of(event, options.witness).items(), reverse=run % 2 == 1):
+                started = now()
+                with kind(fresh(Path.cwd() / f"{run}-{event}-{program}")) as setup:
+                    setup.delay_cloud(options.write_delay)
+                    result = measure(setup, event, phase.of_run(run, options.runs))
 
-                samples.write(**sample._asdict())
-                print(f"{run}/{runs} {event}, {program}: {sample.outage_ms:.0f} ms, {sample.survivors} survivors")
+                samples.write(event=event, program=program, run=run, **result._asdict())
+                print(f"   {event}-{program}, run {run} ({now() - started:.0f} s): {result}")
 
 
-def report(samples: list[Sample]) -> list[str]:
-    """Prints the table, and returns the targets that vipward missed."""
-    print("| Event | Outage, vipward | Outage, keepalived | Survivors, vipward | Survivors, keepalived |")
-    print("| --- | ---: | ---: | ---: | ---: |")
+def values(samples: list[Sample], event: str, program: str, key: str) -> list[float]:
+    of_series = (sample for sample in samples if (sample["event"], sample["program"]) == (event, program))
+    return [sample[key] for sample in of_series if sample[key] is not None]
 
-    problems = []
-    for event, action in EVENTS.items():
-        of_event = [sample for sample in samples if sample.event == event]
-        outages = {name: [sample.outage_ms for sample in of_event if sample.program == name] for name in PROGRAMS}
-        survivors = {name: [sample.survivors for sample in of_event if sample.program == name] for name in PROGRAMS}
 
-        cells = [f"{median(times):,.0f} ({max(times):,.0f})" if times else "–" for times in outages.values()]
-        cells += [f"{median(counts):,.0f} ({min(counts):,})" if counts else "–" for counts in survivors.values()]
-        print(f"| {event} | {' | '.join(cells)} |")
+def events_of(samples: list[Sample]) -> list[str]:
+    return [event for event in EVENTS if any(sample["event"] == event for sample in samples)]
 
-        if event == INIT_EVENT:
-            continue
 
-        ours, theirs = median(outages["vipward"]), median(outages["keepalived"])
-        if ours > theirs + max(TOLERANCE * theirs, TOLERANCE_MS):
-            problems.append(f"{event}: the median outage is {ours:.0f} ms, but keepalived's is {theirs:.0f} ms")
-        if action is move and (fewest := min(survivors["vipward"])) < MIN_SURVIVORS:
-            problems.append(f"{event}: only {fewest} of {CONNECTIONS} connections survived")
+def table(samples: list[Sample]) -> str:
+    """Each cell has the median, with the worst run in parentheses."""
+    columns = {"outage_ms": "Outage", "failed": "Failed", "broken": "Broken", "claim_ms": "Death to claim"}
+    header = [f"{title}, {program}" for title in columns.values() for program in PROGRAMS]
+    rows = [["Event", *header], ["---", *["---:"] * len(header)]]
 
-    print(f"\nMedian (worst run). Outages are in milliseconds, and survivors are out of {CONNECTIONS:,} connections.")
-    return problems
+    for event in events_of(samples):
+        cells = (values(samples, event, program, key) for key in columns for program in PROGRAMS)
+        rows.append([TITLES[event], *(f"{median(cell):,.0f} ({max(cell):,.0f})" if cell else "–" for cell in cells)])
+    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
+
+
+def misses(samples: list[Sample]) -> Iterator[str]:
+    for event in events_of(samples):
+        ours, theirs = (median(values(samples, event, program, "outage_ms")) for program in PROGRAMS)
+        if event == "planned":
+            limit = theirs + max(TOLERANCE * theirs, TOLERANCE_MS)
+        else:
+            limit = theirs if event == "director" else MAX_DEAD_SERVER_RATIO * theirs
+        if ours > limit:
+            yield f"{TITLES[event]}: the median outage is {ours:,.0f} ms; the limit is {limit:,.0f} ms"
+
+        fewest = CONNECTIONS - max(values(samples, event, "vipward", "broken"))
+        if event == "planned" and fewest < MIN_SURVIVORS:
+            yield f"{TITLES[event]}: only {fewest} of {CONNECTIONS} connections survived"
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench/run --lvs-outage", description=__doc__)
     parser.add_argument("--runs", type=int, default=3, metavar="N", help="runs per event and program (%(default)s)")
+    parser.add_argument("--only", nargs="+", choices=EVENTS, default=EVENTS, metavar="EVENT", help=", ".join(EVENTS))
+    parser.add_argument("--witness", action="store_true", help="use a witness instead of the S3 arbiter")
     parser.add_argument("--write-delay", type=int, default=0, metavar="MILLISECONDS", help="of mutating API calls (0)")
     parser.add_argument("--in-guest", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -179,7 +191,7 @@ def main() -> int:
         parser.error("--runs must be at least 1, and --write-delay at least 0")
 
     if options.in_guest:
-        run_in_guest(options.runs, options.write_delay)
+        run_in_guest(options)
         return 0
 
     logs = fresh(REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target") / "test-logs/lvs-outage")
@@ -197,9 +209,11 @@ def main() -> int:
     if subprocess.run(command, cwd=logs, stdout=sys.stderr, check=False).returncode:
         sys.exit(f"a run failed; the logs are in {logs}")
 
-    problems = report([Sample(**fields) for fields in read_lines(logs / SAMPLES)])
+    samples = read_lines(logs / SAMPLES)
+    print(table(samples), end="\n\n")
+    problems = list(misses(samples))
     for problem in problems:
-        print(f"Not met: {problem}")
+        print(f"MISSED: {problem}")
     return 1 if problems else 0
 
 

@@ -20,6 +20,8 @@ class Profile:
     stale_reads: float = 0  # From then until reads show the change.
     connect_latency: float = 0  # Until a new connection to the API can be used.
     traffic_gap: float = 0  # The last part of `traffic_lag`, in which a moved Elastic or secondary IP gets no packets.
+    storage_read: float = 0  # Until S3 answers a read, including the mock's own time.
+    storage_write: float = 0  # The same for a write.
     exact: bool = False  # Whether the time that the mock itself needs for a change is deducted from `traffic_lag`.
 
 
@@ -32,5 +34,6 @@ def read(path: Path) -> Profile:
 
 
 REALISTIC = read(DEFINITION)
+STORAGE = Profile(storage_read=0.025, storage_write=0.06)  # Only the benchmarks add these delays.
 SLOW_MOVE_SECONDS = 6
 SLOW = replace(REALISTIC, traffic_lag=SLOW_MOVE_SECONDS - REALISTIC.write_latency, traffic_gap=1)

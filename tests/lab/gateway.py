@@ -144,6 +144,8 @@ class Gateway:
         if raw is None:
             await reader.read(1)
             return None
+        if delay := {"GetObject": self.profile.storage_read, "PutObject": self.profile.storage_write}.get(query.operation):
+            await asyncio.sleep(arrived + delay - now())
         call["answered"] = now()
         if not latency and call["landed"]:
             self.own_seconds.append(call["answered"] - arrived - call.pop("at_localstack"))

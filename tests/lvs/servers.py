@@ -40,6 +40,8 @@ class Servers:
             raise ConnectionError
         if lines[0].startswith(b"GET "):
             connection.send(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            if lines[0].endswith(b"HTTP/1.0"):  # keepalived's check reads until the connection ends.
+                connection.shutdown(socket.SHUT_WR)
         elif b"push" in lines:
             self.pushed.add(connection)
         else:
