@@ -11,7 +11,7 @@ from configuration import CONSISTENCY, Group, Settings, toml_value  # type: igno
 from host import Host
 from lab import Lab  # type: ignore[attr-defined]
 from scenarios import seamless
-from topology import API, BUCKET, link_address
+from topology import API, BUCKET, METADATA, link_address
 from waiting import wait_until
 from world import OWN_SECONDARY, PUBLIC
 
@@ -55,6 +55,8 @@ def prepare(lab: Lab) -> None:
     for host in lab.balancers:
         lab.cloud.assign(host, *(group.private_ip[host.name] for group in lab.settings.groups))
         host.isolate_processes()
+        # vipward would take the address of the lab's IMDS mock for the node's own, and test the site there.
+        host.shell(f"ip address flush dev lo to {METADATA} && ip route replace local {METADATA} dev lo")
         host.nginx.start()
 
     for host in lab.balancers:
