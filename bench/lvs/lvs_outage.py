@@ -38,7 +38,7 @@ from lvs_setups import (  # noqa: E402
     Vipward,
 )
 from records import Lines, now, read_lines  # noqa: E402
-from waiting import demand, wait_until  # noqa: E402
+from waiting import Unmet, demand, wait_until  # noqa: E402
 
 CONNECTIONS = 1000
 MAX_DEAD_SERVER_RATIO = 0.5
@@ -49,7 +49,7 @@ SURVIVOR_TIMEOUT_SECONDS = 4  # Allows for four retransmissions.
 RUN_LIMIT_SECONDS = 600
 SAMPLES = "samples.jsonl"
 PROGRAMS = ("vipward", "keepalived")
-# The fields of a `Result`, with the event, the program and the run.
+# The event, the program and the run, with the fields of a `Result` or an `error`.
 Sample = dict[str, Any]
 
 
@@ -135,17 +135,21 @@ def run_in_guest(options: argparse.Namespace) -> None:
         for event in options.only:
             for program, kind in sorted(setups_of(event, options.witness).items(), reverse=run % 2 == 1):
                 started = now()
-                with kind(fresh(Path.cwd() / f"{run}-{event}-{program}")) as setup:
-                    setup.delay_cloud(options.write_delay)
-                    result = measure(setup, event, phase.of_run(run, options.runs))
+                directory = fresh(Path.cwd() / f"{run}-{event}-{program}")
+                try:
+                    with kind(directory) as setup:
+                        setup.delay_cloud(options.write_delay)
+                        outcome = measure(setup, event, phase.of_run(run, options.runs))._asdict()
+                except Unmet as unmet:
+                    outcome = {"error": str(unmet)}
 
-                samples.write(event=event, program=program, run=run, **result._asdict())
-                print(f"   {event}-{program}, run {run} ({now() - started:.0f} s): {result}")
+                samples.write(event=event, program=program, run=run, **outcome)
+                print(f"   {event}-{program}, run {run} ({now() - started:.0f} s): {outcome}")
 
 
 def values(samples: list[Sample], event: str, program: str, key: str) -> list[float]:
     of_series = (sample for sample in samples if (sample["event"], sample["program"]) == (event, program))
-    return [sample[key] for sample in of_series if sample[key] is not None]
+    return [sample[key] for sample in of_series if sample.get(key) is not None]
 
 
 def events_of(samples: list[Sample]) -> list[str]:
@@ -165,8 +169,16 @@ def table(samples: list[Sample]) -> str:
 
 
 def misses(samples: list[Sample]) -> Iterator[str]:
+    for sample in samples:
+        if "error" in sample:
+            yield f"{sample['event']}-{sample['program']}, run {sample['run']} failed: {sample['error']}"
+
     for event in events_of(samples):
-        ours, theirs = (median(values(samples, event, program, "outage_ms")) for program in PROGRAMS)
+        outages = [values(samples, event, program, "outage_ms") for program in PROGRAMS]
+        if not all(outages):
+            continue
+
+        ours, theirs = map(median, outages)
         if event == "planned":
             limit = theirs + max(TOLERANCE * theirs, TOLERANCE_MS)
         else:
