@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use vipward_admin::api::{StatusDocument, UnequalInputDocument};
 use vipward_config::Consistency;
@@ -21,7 +22,7 @@ const MAX_NAME_CHARS: usize = 200;
 
 /// What `consistency.files` says about a path.
 pub(super) struct Coverage {
-    patterns: Patterns,
+    patterns: Arc<Patterns>,
     /// The operator's exclusions. One that `init` writes for every site shows no decision about a file.
     chosen: Patterns,
     /// The real path of each of the patterns' roots, and that root.

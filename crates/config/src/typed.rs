@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use vipward_core::{
@@ -406,12 +407,18 @@ pub struct Consistency {
 }
 
 impl Consistency {
-    /// The compiled patterns of `files`.
+    /// The compiled patterns of `files`. The last result is kept, because compiling takes milliseconds.
     #[must_use]
-    pub fn patterns(&self) -> Patterns {
-        Patterns::parse(&self.files)
-            .unwrap_or_default()
-            .with_links(Locator::links(self.applied.as_ref()))
+    pub fn patterns(&self) -> Arc<Patterns> {
+        static LAST: Mutex<Option<(Consistency, Arc<Patterns>)>> = Mutex::new(None);
+
+        let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|(settings, _)| settings != self);
+        let (_, patterns) = last.get_or_insert_with(|| {
+            let patterns = Patterns::parse(&self.files).unwrap_or_default();
+            (self.clone(), Arc::new(patterns.with_links(Locator::links(self.applied.as_ref()))))
+        });
+        Arc::clone(patterns)
     }
 
     /// The load balancer's pid file, if `applied` names one.

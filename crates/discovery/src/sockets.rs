@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use vipward_sys::main_process::MainProcess;
 use vipward_sys::procfs;
+use vipward_sys::sock_diag::SockDiag;
 use vipward_sys::tcp_table::{self, TcpState};
 
 use crate::listener::Declared;
@@ -22,8 +25,8 @@ pub(crate) fn listeners(main: &MainProcess, declared: &[Declared]) -> io::Result
     let owned = socket_inodes(main);
 
     let mut listeners = Vec::new();
-    for (table, is_udp) in [("tcp", false), ("tcp6", false), ("udp", true), ("udp6", true)] {
-        for address in addresses(main.process.pid, table, is_udp, owned.as_ref())? {
+    for is_udp in [false, true] {
+        for address in addresses(main.process.pid, is_udp, owned.as_ref())? {
             // An undeclared UDP socket is a client of DNS or syslog.
             let undeclared = (owned.is_some() && !is_udp).then(Frontend::default);
             let frontend = frontend(address, is_udp, declared).or(undeclared);
@@ -113,12 +116,37 @@ pub(crate) fn https_servers(declared: &[Declared]) -> Vec<TlsServer> {
 
 /// Whether any process in the network of the process `pid` listens on a TCP port.
 pub(crate) fn is_open(pid: i32, port: u16) -> bool {
-    let tables = ["tcp", "tcp6"].into_iter().flat_map(|table| addresses(pid, table, false, None));
-    tables.flatten().any(|address| address.port() == port)
+    addresses(pid, false, None).is_ok_and(|all| all.iter().any(|address| address.port() == port))
 }
 
-/// The listening addresses in one of the kernel's tables, restricted to `inodes` if they are known.
+/// The listening addresses in the network of the process `pid`, restricted to `inodes` if they are known.
 fn addresses(
+    pid: i32,
+    is_udp: bool,
+    inodes: Option<&BTreeSet<u64>>,
+) -> io::Result<BTreeSet<SocketAddr>> {
+    // Reading a TCP table makes the kernel search its whole hash table, but `sock_diag` covers only this network.
+    if !is_udp
+        && shares_network(pid)
+        && let Ok(listeners) = SockDiag::open().and_then(|mut sockets| sockets.listeners())
+    {
+        let is_owned = |inode: u32| inodes.is_none_or(|owned| owned.contains(&inode.into()));
+        return Ok(listeners.iter().filter(|it| is_owned(it.inode)).map(|it| it.local).collect());
+    }
+
+    let [ipv4, ipv6] = if is_udp { ["udp", "udp6"] } else { ["tcp", "tcp6"] };
+    Ok(&read_table(pid, ipv4, is_udp, inodes)? | &read_table(pid, ipv6, is_udp, inodes)?)
+}
+
+/// Whether the process is in this thread's network namespace. Each namespace has its own files below `net`, which are
+/// visible even if the process's `ns/net` is not.
+fn shares_network(pid: i32) -> bool {
+    let inode = |path: &Path| fs::metadata(path).map(|it| it.ino()).ok();
+    let own = inode(Path::new("/proc/thread-self/net/tcp"));
+    own.is_some() && own == inode(procfs::path(pid, "net/tcp").as_ref())
+}
+
+fn read_table(
     pid: i32,
     table: &str,
     is_udp: bool,

@@ -1,5 +1,7 @@
 //! Detects a `vipward.toml` that has changed on disk without a reload, which the next start would load.
 
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -20,14 +22,35 @@ pub(crate) struct UnloadedFile {
     is_valid: bool,
 }
 
+/// The digest of the file on disk, if it is valid.
+#[derive(Clone, Copy, Default)]
+struct FileDigest {
+    digest: Option<Hash>,
+    /// The file's inode number and the time of its last change, from before it was read.
+    version: Option<(u64, i64, i64)>,
+}
+
+impl FileDigest {
+    /// Parses the file unless it was valid and has not changed. Blocks.
+    fn refreshed(self, path: &Path) -> Self {
+        let version = path.metadata().ok().map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
+        if self.digest.is_some() && version == self.version {
+            return self;
+        }
+        Self { digest: vipward_config::load(path).map(|it| Hash(it.digest.0)).ok(), version }
+    }
+}
+
 /// Compares the file on disk with the running configuration, until the task is cancelled.
 pub(crate) async fn watch(handler: Arc<AdminHandler>) {
+    let mut last = FileDigest::default();
     loop {
         tick::sleep(CHECK_INTERVAL).await;
         let (path, running) = (handler.config_path.clone(), handler.consistency.shared_digest());
-        let read =
-            spawn_blocking(move || vipward_config::load(&path).map(|it| Hash(it.digest.0)).ok());
-        let Ok(on_disk) = read.await else { return };
+        let Ok(read) = spawn_blocking(move || last.refreshed(&path)).await else { return };
+        last = read;
+
+        let on_disk = last.digest;
         let unloaded = UnloadedFile { running, is_valid: on_disk.is_some() };
         *handler.unloaded_file.lock().unwrap_or_else(PoisonError::into_inner) =
             (on_disk != Some(running)).then_some(unloaded);

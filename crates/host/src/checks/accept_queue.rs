@@ -1,6 +1,6 @@
 //! The `accept_queue` check: samples the accept queues of some ports between its runs, for the core's [`StallDetector`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::thread;
 use std::time::Duration;
@@ -21,6 +21,10 @@ use crate::update_if_changed;
 const PAUSE_FACTOR: u32 = 20;
 const MAX_CREDIT: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// How soon a new listener is noticed while the known ones stay open.
+const NEW_LISTENER_PERIOD: Duration = Duration::from_secs(1);
+/// Looking up more listeners than this takes longer than listing all of the host's.
+const MAX_LOOKUPS: usize = 8;
 /// The pause after the kernel has failed to list its sockets.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -119,39 +123,69 @@ fn sample(ports: &[u16], publisher: &watch::Sender<Option<Finding>>) -> io::Resu
     let mut detectors: BTreeMap<_, _> =
         ports.iter().map(|port| (*port, StallDetector::default())).collect();
     let mut budget = ListingBudget::default();
+    let mut listeners = Listeners::default();
 
     while !publisher.is_closed() {
-        let mut listeners = read_lengths(&mut sockets, &mut detectors)?;
+        listeners.read_lengths(&mut sockets, &mut detectors)?;
 
         let began = clock::now();
         if budget.allows(began) && detectors.values().any(|it| it.needs_listing(began)) {
             let mut waiting = sockets.unaccepted()?;
             budget.charge(began, clock::now());
 
-            listeners = read_lengths(&mut sockets, &mut detectors)?;
+            listeners.read_lengths(&mut sockets, &mut detectors)?;
             for (port, detector) in detectors.iter_mut().filter(|(_, it)| it.needs_listing(began)) {
                 detector.on_listing(began, waiting.remove(port).unwrap_or_default());
             }
         }
 
-        let findings = detectors.iter().map(|(port, it)| describe(*port, it, &listeners));
+        let findings = detectors.iter().map(|(port, it)| describe(*port, it, &listeners.known));
         update_if_changed(publisher, findings.max_by_key(|it| (it.state, !it.is_partial)));
         thread::sleep((began + QUEUE_SAMPLE_INTERVAL).left(clock::now()));
     }
     Ok(())
 }
 
-fn read_lengths(
-    sockets: &mut SockDiag,
-    detectors: &mut BTreeMap<u16, StallDetector>,
-) -> io::Result<Vec<Listener>> {
-    let (listeners, now) = (sockets.listeners()?, clock::now());
+/// The listeners of the sampled ports.
+#[derive(Default)]
+struct Listeners {
+    known: Vec<Listener>,
+    /// Until when the known listeners are looked up, instead of listing all.
+    current_until: Timestamp,
+}
 
-    for (port, detector) in detectors {
-        let of_port = listeners.iter().filter(|it| it.local.port() == *port);
-        detector.on_lengths(now, of_port.map(|it| (it.cookie, it.queued)));
+impl Listeners {
+    fn read_lengths(
+        &mut self,
+        sockets: &mut SockDiag,
+        detectors: &mut BTreeMap<u16, StallDetector>,
+    ) -> io::Result<()> {
+        let is_current = clock::now() < self.current_until;
+        match if is_current { sockets.reread(&self.known)? } else { None } {
+            Some(listeners) => self.known = listeners,
+            None => self.list(sockets, |port| detectors.contains_key(&port))?,
+        }
+
+        let now = clock::now();
+        for (port, detector) in detectors {
+            let of_port = self.known.iter().filter(|it| it.local.port() == *port);
+            detector.on_lengths(now, of_port.map(|it| (it.cookie, it.queued)));
+        }
+        Ok(())
     }
-    Ok(listeners)
+
+    fn list(&mut self, sockets: &mut SockDiag, is_sampled: impl Fn(u16) -> bool) -> io::Result<()> {
+        self.known = sockets.listeners()?;
+        self.known.retain(|it| is_sampled(it.local.port()));
+
+        // A lookup cannot tell apart the listeners that share an address.
+        let addresses: BTreeSet<_> = self.known.iter().map(|it| it.local).collect();
+        let can_look_up =
+            addresses.len() == self.known.len() && (1..=MAX_LOOKUPS).contains(&addresses.len());
+        let period = if can_look_up { NEW_LISTENER_PERIOD } else { Duration::ZERO };
+        self.current_until = clock::now() + period;
+        Ok(())
+    }
 }
 
 fn describe(port: u16, detector: &StallDetector, listeners: &[Listener]) -> Finding {

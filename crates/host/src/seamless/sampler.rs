@@ -88,6 +88,8 @@ struct Sampler {
     lost_pool: LostPoolSampler,
     handled: Option<Ending>,
     count: u32,
+    /// Whether the last job needed no sample.
+    is_idle: bool,
     has_warned: bool,
 }
 
@@ -111,7 +113,8 @@ pub(super) async fn run(
         counts.send_replace(samplers.iter().map(|(group, it)| (*group, it.count)).collect());
 
         sleep((clock::now().since(started_at) * PAUSE_FACTOR).min(COUNT_INTERVAL)).await;
-        let interval = if samplers.is_empty() { Duration::MAX } else { interval };
+        let interval =
+            if samplers.values().all(|it| it.is_idle) { Duration::MAX } else { interval };
         if let Ok(Err(_)) = timeout(interval, jobs.changed()).await {
             return;
         }
@@ -129,8 +132,10 @@ impl Sampler {
     async fn run(mut self, group: GroupId, job: Job, daemon: Arc<impl BridgeContext>) -> Self {
         let ending = job.ending.filter(|it| self.handled != Some(*it));
         self.handled = job.ending;
-        let idle = Self { handled: self.handled, ..Self::default() };
-        if !job.is_forwarded && job.failing.is_none() && job.lost.is_none() && ending.is_none() {
+        self.is_idle =
+            !job.is_forwarded && job.failing.is_none() && job.lost.is_none() && ending.is_none();
+        let idle = Self { handled: self.handled, is_idle: self.is_idle, ..Self::default() };
+        if self.is_idle {
             return idle;
         }
 

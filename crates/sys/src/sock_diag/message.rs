@@ -11,6 +11,7 @@ use netlink_packet_core::{
 use super::{Connection, Listener, TcpState};
 
 const TCPDIAG_GETSOCK: u16 = 18;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const SOCK_DESTROY: u16 = 21;
 const AF_INET: u8 = 2;
 const IPPROTO_TCP: u8 = 6;
@@ -43,7 +44,7 @@ const DATA_SEGMENTS_IN: usize = 152;
 const DATA_SEGMENTS_OUT: usize = 156;
 
 /// A socket's address family and its `inet_diag_sockid`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct SocketId {
     family: u8,
     bytes: [u8; 48],
@@ -80,12 +81,21 @@ pub(super) fn list_request(states: &[TcpState], detail: Detail) -> Vec<u8> {
     request(TCPDIAG_GETSOCK, NLM_F_DUMP, &payload)
 }
 
-/// The format is `inet_diag_req_v2`.
 pub(super) fn destroy_request(id: &SocketId) -> Vec<u8> {
+    request(SOCK_DESTROY, NLM_F_ACK, &selection(id))
+}
+
+/// The request for one socket. The kernel replies with either the socket or an error.
+pub(super) fn lookup_request(id: &SocketId) -> Vec<u8> {
+    request(SOCK_DIAG_BY_FAMILY, 0, &selection(id))
+}
+
+/// The format is `inet_diag_req_v2`.
+fn selection(id: &SocketId) -> Vec<u8> {
     let mut payload = vec![id.family, IPPROTO_TCP, 0, 0];
     payload.extend(0_u32.to_ne_bytes()); // The states matter only in a listing.
     payload.extend(id.bytes);
-    request(SOCK_DESTROY, NLM_F_ACK, &payload)
+    payload
 }
 
 fn request(kind: u16, flags: u16, payload: &[u8]) -> Vec<u8> {
@@ -121,7 +131,9 @@ pub(super) fn listener(socket: &[u8]) -> Option<Listener> {
         cookie: u64_at(socket, COOKIE)?,
         local: address(socket, LOCAL_IP, LOCAL_PORT)?,
         uid: u32_at(socket, UID)?,
+        inode: u32_at(socket, INODE)?,
         queued: u32_at(socket, RECEIVE_QUEUE)?,
+        id: id(socket)?,
     })
 }
 

@@ -43,8 +43,11 @@ pub struct Listener {
     pub local: SocketAddr,
     /// The user who created the socket.
     pub uid: u32,
+    /// The number by which the descriptors in `/proc` name the socket.
+    pub inode: u32,
     /// The number of connections that are waiting to be accepted.
     pub queued: u32,
+    id: SocketId,
 }
 
 /// One end of a connection. IPv4-mapped IPv6 addresses are converted to IPv4.
@@ -102,6 +105,24 @@ impl SockDiag {
         let request = message::list_request(&[TcpState::Listen], Detail::Queues);
         self.exchange(&request, |socket| found.extend(message::listener(socket)))?;
         Ok(found)
+    }
+
+    /// Reads a few known listeners again, which is cheaper than listing all. Returns `None` if one has closed, or if the
+    /// kernel finds a different listener with its address, as it may with `SO_REUSEPORT`.
+    pub fn reread(&mut self, known: &[Listener]) -> io::Result<Option<Vec<Listener>>> {
+        let requests: Vec<u8> =
+            known.iter().flat_map(|it| message::lookup_request(&it.id)).collect();
+        if !requests.is_empty() {
+            self.send(&requests)?;
+        }
+
+        let mut found = Vec::new();
+        for _ in known {
+            if let Some(Reply::Socket(socket)) = message::replies(self.receive()?).next() {
+                found.extend(message::listener(socket));
+            }
+        }
+        Ok((found.len() == known.len()).then_some(found))
     }
 
     /// The cookies of the connections in accept queues, by local port. Those that have been reset are not listed.
@@ -194,17 +215,27 @@ impl SockDiag {
 
     /// The kernel prepares each reply during the previous system call, so receiving never has to wait.
     fn exchange(&mut self, request: &[u8], mut on_socket: impl FnMut(&[u8])) -> io::Result<()> {
-        sendto(&self.socket, request, SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
+        self.send(request)?;
 
         loop {
-            let (length, _) =
-                retry_on_intr(|| recv(&self.socket, &mut self.buffer[..], RecvFlags::DONTWAIT))?;
-            for reply in message::replies(self.buffer.get(..length).unwrap_or_default()) {
+            for reply in message::replies(self.receive()?) {
                 match reply {
                     Reply::Socket(socket) => on_socket(socket),
                     Reply::End(result) => return result,
                 }
             }
         }
+    }
+
+    fn send(&self, request: &[u8]) -> io::Result<()> {
+        sendto(&self.socket, request, SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
+        Ok(())
+    }
+
+    /// The next datagram. The kernel has queued it while handling the request or the previous call.
+    fn receive(&mut self) -> io::Result<&[u8]> {
+        let (length, _) =
+            retry_on_intr(|| recv(&self.socket, &mut self.buffer[..], RecvFlags::DONTWAIT))?;
+        Ok(self.buffer.get(..length).unwrap_or_default())
     }
 }

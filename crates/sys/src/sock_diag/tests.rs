@@ -21,6 +21,29 @@ fn server_end(sockets: &mut SockDiag, unread: u32) -> Connection {
 }
 
 #[test]
+fn known_listeners_are_read_again_until_one_is_replaced() {
+    isolated(None, async {
+        ip("link set lo up");
+        let mut sockets = SockDiag::open().unwrap();
+        let addresses =
+            ["0.0.0.0:80", "[::]:81", "127.0.0.1:82", "[::1]:83", "[::ffff:127.0.0.1]:84"];
+        let mut listeners = Vec::from(addresses.map(|address| TcpListener::bind(address).unwrap()));
+        let mut known = sockets.listeners().unwrap();
+        known.sort_by_key(|listener| listener.local.port());
+
+        let _clients = ["127.0.0.1:81", "[::1]:83"].map(|to| TcpStream::connect(to).unwrap());
+        let again = sockets.reread(&known).unwrap().unwrap();
+        assert_eq!(again.iter().map(|it| it.queued).collect::<Vec<_>>(), [0, 1, 0, 1, 0]);
+
+        drop(listeners.remove(0));
+        assert!(sockets.reread(&known).unwrap().is_none());
+        listeners.push(TcpListener::bind(addresses[0]).unwrap());
+        assert!(sockets.reread(&known).unwrap().is_none());
+        assert_eq!(sockets.listeners().unwrap().len(), 5, "no reply may remain unread");
+    });
+}
+
+#[test]
 fn a_connection_is_listed_from_the_accept_queue_until_it_is_destroyed() {
     isolated(None, async {
         ip("link set lo up");
