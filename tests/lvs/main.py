@@ -23,6 +23,7 @@ import network
 import real_servers
 import recipes
 import returning
+import suspension
 import synchronization
 import table
 import waiting
@@ -31,7 +32,7 @@ from waiting import Unmet
 
 MODULES = ("ip_vs", "ip_vs_rr", "ip_vs_mh", "ip_vs_wlc", "ip_vs_wrr", "veth", "bridge", "ipip", "vxlan")
 TESTS = {**failover.TESTS, **returning.TESTS, **checker.TESTS, **cascade.TESTS, **cleanup.TESTS, **differential.TESTS, **managed.TESTS, **recipes.TESTS}
-TESTS |= deployment.TESTS | real_servers.TESTS | synchronization.TESTS
+TESTS |= deployment.TESTS | real_servers.TESTS | suspension.TESTS | synchronization.TESTS
 LAST_EVENTS = 8
 COMMANDS = {"table": table.show, "load": load.show, "check-load": check_load.show}
 

@@ -191,7 +191,8 @@ fn write_lvs(text: &mut String, lvs: &LvsDocument) -> std::fmt::Result {
 fn write_lvs_servers(text: &mut String, servers: &[LvsServerDocument]) -> std::fmt::Result {
     const MAX_LISTED: usize = 20;
     let normal = |server: &LvsServerDocument| {
-        !server.drained && server.state.as_deref().is_none_or(|state| state == "up")
+        let is_up = server.state.as_deref().is_none_or(|state| state == "up");
+        is_up && !server.drained && server.reason.is_none()
     };
 
     let mut servers: Vec<&LvsServerDocument> = servers.iter().collect();

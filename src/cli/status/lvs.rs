@@ -23,7 +23,7 @@ pub(super) fn write_unused_servers(page: &mut String, status: &StatusDocument) -
     if unused.len() > MAX_SERVERS {
         writeln!(
             page,
-            "{} more are down or drained; see `status --long`",
+            "{} more get no new connections; see `status --long`",
             unused.len() - MAX_SERVERS
         )?;
     }
@@ -43,5 +43,28 @@ fn state(server: &LvsServerDocument) -> Option<String> {
         )
     });
 
-    drained.into_iter().chain(down).reduce(|first, second| format!("{first} and {second}"))
+    let is_unused = server.weight == 0 && server.state.as_deref() == Some("up");
+    let suspended = server.reason.as_ref().filter(|_| is_unused && !server.drained);
+    let suspended = suspended.map(|reason| format!("suspended: {reason}"));
+
+    let states = drained.into_iter().chain(down).chain(suspended);
+    states.reduce(|first, second| format!("{first} and {second}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_run_is_shown_only_if_it_has_cost_the_server_its_weight() {
+        let failed = |weight| LvsServerDocument {
+            weight,
+            state: Some("up".to_owned()),
+            reason: Some("timed out after 1s".to_owned()),
+            ..LvsServerDocument::default()
+        };
+        assert_eq!(state(&failed(0)).unwrap(), "suspended: timed out after 1s");
+        assert_eq!(state(&failed(1)), None);
+        assert_eq!(state(&LvsServerDocument { drained: true, ..failed(0) }).unwrap(), "drained");
+    }
 }

@@ -35,7 +35,7 @@ use reasons::CurrentExcuse;
 pub use reasons::{Excuse, FailureReasons, LastRun};
 pub use rediscovery::Rediscovery;
 use reporter::{Reporter, Stopped};
-pub(crate) use server::ServerProbe;
+pub(crate) use server::{ServerProbe, ServerRun};
 pub use targets::targeted_vip;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

@@ -2,6 +2,8 @@
 //! from failures of this host.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -20,8 +22,18 @@ pub(crate) struct ServerProbe(Kind);
 
 enum Kind {
     Tcp(SocketAddr),
-    Http(HttpClient),
+    /// The flag is set once the current run has connected.
+    Http(HttpClient, Arc<AtomicBool>),
     Command(CommandCheck, [(&'static str, String); 2]),
+}
+
+/// The result of one run.
+#[derive(Debug)]
+pub(crate) struct ServerRun {
+    /// [`CheckOutcome::NotRunnable`] is no evidence of the server's health.
+    pub(crate) outcome: CheckOutcome,
+    /// Whether the run has tried to connect, and has completed no TCP handshake. A command's connections are unknown.
+    pub(crate) lacks_handshake: bool,
 }
 
 impl ServerProbe {
@@ -31,11 +43,13 @@ impl ServerProbe {
             LvsProbe::Tcp(address) => Kind::Tcp(*address),
             LvsProbe::Http(target) => {
                 let shared = clients.iter().find_map(|client| client.with_same_trust(target));
-                Kind::Http(shared.unwrap_or_else(|| {
+                let client = shared.unwrap_or_else(|| {
                     let client = HttpClient::new(target.clone());
                     clients.push(client.clone());
                     client
-                }))
+                });
+                let has_connected = Arc::default();
+                Kind::Http(client.with_connection_flag(Arc::clone(&has_connected)), has_connected)
             }
             LvsProbe::Command(argv, address) => Kind::Command(
                 CommandCheck { argv: argv.clone(), remark: None },
@@ -47,17 +61,24 @@ impl ServerProbe {
         })
     }
 
-    /// Runs the check. [`CheckOutcome::NotRunnable`] is no evidence of the server's health.
-    pub(crate) async fn run(&self, limit: Duration) -> CheckOutcome {
+    /// Runs the check.
+    pub(crate) async fn run(&mut self, limit: Duration) -> ServerRun {
         let result = timeout(limit, self.attempt()).await;
-        outcome(result.unwrap_or(Err(CheckError::Timeout(limit))))
+        let result = result.unwrap_or(Err(CheckError::Timeout(limit)));
+
+        let lacks_handshake = match &self.0 {
+            Kind::Tcp(_) => result.is_err(),
+            Kind::Http(_, has_connected) => !has_connected.swap(false, Ordering::Relaxed),
+            Kind::Command(..) => false,
+        };
+        ServerRun { outcome: outcome(result), lacks_handshake }
     }
 
     /// The large futures are boxed, so that an idle check needs little memory.
     async fn attempt(&self) -> Result<(), CheckError> {
         match &self.0 {
             Kind::Tcp(address) => Ok(knock(*address).await?),
-            Kind::Http(client) => Ok(Box::pin(client.get()).await?),
+            Kind::Http(client, _) => Ok(Box::pin(client.get()).await?),
             Kind::Command(check, environment) => Box::pin(check.run_with(environment)).await,
         }
     }
@@ -92,9 +113,10 @@ mod tests {
     async fn a_commands_output_is_not_public() {
         let argv = ["sh", "-c", "echo s3cr3t >&2; false"].map(str::to_owned).to_vec();
         let probe = LvsProbe::Command(argv, ([127, 0, 0, 2], 81).into());
-        let outcome = ServerProbe::new(&probe, &mut Vec::new()).run(Duration::from_secs(30)).await;
+        let run = ServerProbe::new(&probe, &mut Vec::new()).run(Duration::from_secs(30)).await;
+        assert!(!run.lacks_handshake);
 
-        let CheckOutcome::Failed(reason) = outcome else { panic!("{outcome:?}") };
+        let CheckOutcome::Failed(reason) = run.outcome else { panic!("{run:?}") };
         assert_eq!(reason.to_string(), "the program ended with exit status: 1");
         assert!(reason.full().ends_with(": s3cr3t"), "{}", reason.full());
     }
@@ -104,7 +126,29 @@ mod tests {
         let script = "test $VIPWARD_LVS_IP:$VIPWARD_LVS_PORT = 127.0.0.2:81";
         let argv = ["sh", "-c", script].map(str::to_owned).to_vec();
         let probe = LvsProbe::Command(argv, ([127, 0, 0, 2], 81).into());
-        let probe = ServerProbe::new(&probe, &mut Vec::new());
-        assert_eq!(probe.run(Duration::from_secs(30)).await, CheckOutcome::Passed);
+        let mut probe = ServerProbe::new(&probe, &mut Vec::new());
+        assert_eq!(probe.run(Duration::from_secs(30)).await.outcome, CheckOutcome::Passed);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_or_a_lost_syn_lacks_a_handshake_but_a_hung_server_does_not() {
+        let address = vipward_test_support::reserve_port();
+        let http = LvsProbe::Http(format!("http://{address}/").parse().unwrap());
+        let mut probes =
+            [http, LvsProbe::Tcp(address)].map(|probe| ServerProbe::new(&probe, &mut Vec::new()));
+        let mut lack_handshakes = async || {
+            let limit = Duration::from_millis(500);
+            let [http, tcp] = &mut probes;
+            // The TCP check goes first, because only the HTTP check fills the accept queue.
+            [tcp.run(limit).await.lacks_handshake, http.run(limit).await.lacks_handshake]
+        };
+        assert_eq!(lack_handshakes().await, [true; 2], "refused");
+
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind(address).unwrap();
+        let _listener = socket.listen(0).unwrap();
+        assert_eq!(lack_handshakes().await, [false; 2], "never accepted");
+        assert_eq!(lack_handshakes().await, [true; 2], "the accept queue is full");
     }
 }

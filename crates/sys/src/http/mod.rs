@@ -15,6 +15,8 @@ use std::error::Error as _;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -147,6 +149,7 @@ pub struct HttpClient {
     /// The local address, if the kernel must not choose it.
     source: Option<Ipv4Addr>,
     cookies: Option<CookieJar>,
+    has_connected: Option<Arc<AtomicBool>>,
 }
 
 impl HttpClient {
@@ -160,6 +163,7 @@ impl HttpClient {
             connect_timeout: Duration::MAX,
             source: None,
             cookies: None,
+            has_connected: None,
         }
     }
 
@@ -193,6 +197,12 @@ impl HttpClient {
     #[must_use]
     pub fn with_cookies(self, cookies: CookieJar) -> Self {
         Self { cookies: Some(cookies), ..self }
+    }
+
+    /// Sets `flag` whenever a TCP handshake completes, so that a caller that abandons a request knows how far it got.
+    #[must_use]
+    pub fn with_connection_flag(self, flag: Arc<AtomicBool>) -> Self {
+        Self { has_connected: Some(flag), ..self }
     }
 
     /// A client for `target` with the same source address, cookies and time limits.
@@ -351,6 +361,7 @@ async fn connect(client: &HttpClient) -> Result<Box<dyn Stream>, HttpError> {
             let stream = connected.map_err(|_| {
                 io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}"))
             })??;
+            client.has_connected.iter().for_each(|flag| flag.store(true, Ordering::Relaxed));
 
             // Consecutive small writes would otherwise wait for a delayed ACK. A plain request is one write.
             if target.tls || proxy.is_some() {

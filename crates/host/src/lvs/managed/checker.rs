@@ -17,8 +17,8 @@ use vipward_core::Random;
 use vipward_sys::http::HttpClient;
 use vipward_sys::redaction::Redacted;
 
-use super::health::{Health, Tally};
-use crate::checks::{CheckOutcome, ServerProbe};
+use super::health::{Health, Run, Tally};
+use crate::checks::{CheckOutcome, ServerProbe, ServerRun};
 use crate::lvs::tracking_table::TrackingTable;
 
 /// Checks start on multiples of this many milliseconds, so that one wake-up serves many.
@@ -36,6 +36,8 @@ const FULL_TABLE: &str = "the connection tracking table is full";
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Findings {
     pub(super) health: Health,
+    /// See [`Tally::is_silent`].
+    pub(super) is_silent: bool,
     /// Whether the last run passed.
     pub(super) passed: bool,
     /// When the last `rise` runs began, if all of them passed.
@@ -103,7 +105,7 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    /// `changed` is notified when a check's health changes.
+    /// `changed` is notified when a check's health or silence changes.
     pub(super) fn new(changed: Arc<Notify>, tracking_table: TrackingTable) -> Self {
         let stop = CancellationToken::new();
         let runtime = start_thread(stop.clone()).unwrap_or_else(|error| {
@@ -137,10 +139,11 @@ impl Checker {
             LvsProbe::Tcp(_) | LvsProbe::Http(_) => &self.connections,
             LvsProbe::Command(..) => &self.commands,
         });
-        let probe = ServerProbe::new(&check.probe, &mut self.clients);
+        let mut probe = ServerProbe::new(&check.probe, &mut self.clients);
         let LvsCheck { interval, retry_interval, timeout, rise, fall, .. } = *check;
         let findings = Arc::new(Mutex::new(Findings {
             health,
+            is_silent: false,
             passed: false,
             passing_since: None,
             failure: None,
@@ -159,7 +162,7 @@ impl Checker {
                 // Waiting for a permit does not count against the timeout.
                 let Ok(_permit) = limit.acquire().await else { return };
                 let began = Instant::now();
-                let mut outcome = probe.run(timeout).await;
+                let ServerRun { mut outcome, lacks_handshake } = probe.run(timeout).await;
                 if matches!(outcome, CheckOutcome::Failed(_))
                     && tracking_table.recent_overflow().is_some()
                 {
@@ -167,17 +170,20 @@ impl Checker {
                 }
 
                 let mut findings = shared.lock().unwrap_or_else(PoisonError::into_inner);
-                let failure = match outcome {
-                    CheckOutcome::Passed | CheckOutcome::Limited => None,
-                    CheckOutcome::Failed(reason) => Some(reason),
+                let (run, failure) = match outcome {
+                    CheckOutcome::Passed | CheckOutcome::Limited => (Run::Passed, None),
+                    CheckOutcome::Failed(reason) if lacks_handshake => {
+                        (Run::NoHandshake, Some(reason))
+                    }
+                    CheckOutcome::Failed(reason) => (Run::Failed, Some(reason)),
                     CheckOutcome::NotRunnable(reason) => {
                         (findings.passed, findings.local_error) = (false, Some(reason));
                         continue;
                     }
                 };
 
-                let passed = failure.is_none();
-                tally.record(passed, rise, fall);
+                let passed = run == Run::Passed;
+                tally.record(run, rise, fall);
                 if let Some(pause) = retry_interval
                     && !passed
                     && tally.health == Health::Up
@@ -185,11 +191,12 @@ impl Checker {
                     ticks.reset_after(pause);
                 }
 
-                if findings.health != tally.health {
+                if (findings.health, findings.is_silent) != (tally.health, tally.is_silent) {
                     changed.notify_one();
                 }
                 *findings = Findings {
                     health: tally.health,
+                    is_silent: tally.is_silent,
                     passed,
                     passing_since: passes.record(passed.then_some(began), rise),
                     failure,

@@ -136,7 +136,7 @@ impl Manager {
         !self.store.record.borrow().services.is_empty()
     }
 
-    /// Returns when a server's health or drain mark may have changed.
+    /// Returns when a server's health, silence or drain mark may have changed.
     pub(super) async fn changed(&mut self) {
         tokio::select! {
             () = self.health_changed.notified() => {}

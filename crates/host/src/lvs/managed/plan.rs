@@ -1,6 +1,6 @@
 //! Decides what a service's entry in the kernel should be, and which changes lead there. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use vipward_config::{LvsForward, LvsOnDown, LvsServer, LvsService};
@@ -45,6 +45,8 @@ pub(in crate::lvs) enum Change {
 pub(super) struct Condition {
     pub(super) health: Health,
     pub(super) drained: bool,
+    /// Whether one of its checks has completed no handshake in a run, and has not passed since.
+    pub(super) is_silent: bool,
     /// Whether the server was in use so recently that the other servers' checks may not have caught up.
     pub(super) was_just_used: bool,
 }
@@ -87,6 +89,43 @@ pub(super) fn service_health(service: &LvsService, conditions: &[Condition]) -> 
     }
 }
 
+/// The silent servers that get weight 0 although they are still up. One run is weak evidence, so they keep their
+/// connections, and most of the usable servers stay in use.
+pub(super) fn suspended(
+    service: &LvsService,
+    conditions: &[Condition],
+    current: Option<&Entry>,
+) -> BTreeSet<SocketAddr> {
+    if binds_clients(service) {
+        return BTreeSet::new();
+    }
+
+    let servers = service.servers.iter().zip(conditions);
+    let usable =
+        servers.filter(|(server, it)| it.health == Health::Up && !it.drained && server.weight > 0);
+    let count = usable.clone().count();
+    let share = if count == 2 { 1 } else { count / 3 };
+    let limit = share.min(count.saturating_sub(service.min_servers));
+
+    let mut silent: Vec<SocketAddr> =
+        usable.filter(|(_, it)| it.is_silent).map(|(server, _)| server.address).collect();
+    // A server that is already suspended stays so, because its silence has lasted longest.
+    silent.sort_by_key(|server| current.is_some_and(|it| it.uses(*server)));
+    silent.into_iter().take(limit).collect()
+}
+
+/// Whether all of a client's connections go to one server, which may hold its session. Weight 0 would move the client.
+fn binds_clients(service: &LvsService) -> bool {
+    let [_, hashes_port, _] = service.flags;
+    service.persistence_seconds > 0
+        || service.scheduler == "dh"
+        || hashes_source(service) && !hashes_port
+}
+
+fn hashes_source(service: &LvsService) -> bool {
+    matches!(service.scheduler.as_str(), "mh" | "sh")
+}
+
 /// The entry that the service should have, given the one that it has.
 pub(super) fn desired(
     service: &LvsService,
@@ -124,12 +163,15 @@ pub(super) fn desired(
         }
     };
 
+    let suspended = suspended(service, conditions, current);
     for (server, condition) in service.servers.iter().zip(conditions) {
+        let is_suspended = suspended.contains(&server.address);
         let held = server.weight > 0 && is_used_unchecked(server);
-        let serves = !sorry && !condition.drained && (condition.health == Health::Up || held);
+        let is_trusted = condition.health == Health::Up && !is_suspended;
+        let serves = !sorry && !condition.drained && (is_trusted || held);
         // Deleting a server would break the connections that it still has.
         let stays = match condition.health {
-            Health::Up => condition.drained,
+            Health::Up => condition.drained || is_suspended,
             // A new service gets all servers at once. The result of `mh` and `sh` depends on the order in which they
             // were added, which would otherwise differ between the directors.
             Health::Pending => current.is_none_or(|it| it.servers.contains_key(&server.address)),
@@ -147,7 +189,7 @@ pub(super) fn desired(
 
     let mut flags = service.flags;
     // Without the fallback flag, these schedulers refuse the clients of a server that has weight 0.
-    flags[0] |= matches!(service.scheduler.as_str(), "mh" | "sh");
+    flags[0] |= hashes_source(service);
     let options = ServiceOptions {
         flags,
         persistence_seconds: service.persistence_seconds,

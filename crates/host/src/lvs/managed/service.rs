@@ -1,6 +1,6 @@
 //! One managed service: its running checks, and the logs and hooks for changes of health.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use tokio::time::Instant;
@@ -10,7 +10,7 @@ use vipward_sys::redaction::Redacted;
 use super::checker::RunningCheck;
 use super::health::Health;
 use super::hooks::Hooks;
-use super::plan::{Condition, Entry, service_health};
+use super::plan::{Condition, Entry, service_health, suspended};
 use super::store::DrainMarks;
 use crate::lvs::ServiceName;
 use crate::lvs::forwarding::Evidence;
@@ -57,13 +57,15 @@ pub(super) struct RunningService {
     servers: Vec<RunningServer>,
     /// The last health that was announced.
     announced: Health,
+    /// The servers that the last observation has suspended.
+    suspended: BTreeSet<SocketAddr>,
 }
 
 struct RunningServer {
     checks: Vec<RunningCheck>,
     /// The last health that was announced, or adopted from the kernel.
     announced: Health,
-    /// When the kernel was last seen to give the server new connections.
+    /// When the kernel was last seen to give the server new connections, or the server was last suspended.
     used_at: Option<Instant>,
 }
 
@@ -86,6 +88,7 @@ impl RunningService {
         start: &mut impl FnMut(&LvsCheck, Health) -> RunningCheck,
     ) -> Self {
         let announced = previous.as_ref().map(|it| it.announced);
+        let suspended = previous.as_ref().map(|it| it.suspended.clone()).unwrap_or_default();
         let mut known: BTreeMap<SocketAddr, (Vec<LvsCheck>, RunningServer)> = previous
             .into_iter()
             .flat_map(|it| it.config.servers.into_iter().zip(it.servers))
@@ -109,7 +112,7 @@ impl RunningService {
 
         let adopted = servers.iter().filter(|it| it.announced == Health::Up).count();
         let initial = if adopted >= config.min_servers { Health::Up } else { Health::Pending };
-        Self { config, servers, announced: announced.unwrap_or(initial) }
+        Self { config, servers, announced: announced.unwrap_or(initial), suspended }
     }
 
     pub(super) fn observe(
@@ -126,6 +129,7 @@ impl RunningService {
             // `None` is less than any time.
             let passing_since =
                 all_findings.iter().map(|findings| findings.passing_since).min().flatten();
+            let is_silent = all_findings.iter().any(|findings| findings.is_silent);
             for findings in all_findings {
                 health = health.min(findings.health);
                 latest = latest.min(findings.evidence());
@@ -138,7 +142,10 @@ impl RunningService {
                 latest_results.push(latest);
             }
 
-            if kernel.is_some_and(|entry| entry.uses(server.address)) {
+            // A suspension must not bring the server's removal forward.
+            if kernel.is_some_and(|entry| entry.uses(server.address))
+                || self.suspended.contains(&server.address)
+            {
                 running.used_at = Some(Instant::now());
             }
             let check_skew =
@@ -146,7 +153,7 @@ impl RunningService {
             let was_just_used =
                 running.used_at.zip(check_skew).is_some_and(|(at, skew)| at.elapsed() < skew);
 
-            conditions.push(Condition { health, drained, was_just_used });
+            conditions.push(Condition { health, drained, is_silent, was_just_used });
             servers.push(ManagedServer {
                 address: server.address,
                 weight: server.weight,
@@ -158,6 +165,7 @@ impl RunningService {
             });
         }
 
+        self.suspended = suspended(&self.config, &conditions, kernel);
         let status = ManagedService {
             name,
             declared_as: self.config.name,

@@ -50,15 +50,16 @@ fn service(hosts: &[u8]) -> LvsService {
     }
 }
 
-/// `U`p, `D`own, only `J`ust down, or `P`ending; lower case if drained.
+/// `U`p, up but `S`ilent, `D`own, only `J`ust down, or `P`ending; lower case if drained.
 fn conditions(text: &str) -> Vec<Condition> {
     let condition = |letter: char| Condition {
         health: match letter.to_ascii_uppercase() {
-            'U' => Health::Up,
+            'U' | 'S' => Health::Up,
             'D' | 'J' => Health::Down,
             _ => Health::Pending,
         },
         drained: letter.is_lowercase(),
+        is_silent: "SsDdJ".contains(letter),
         was_just_used: letter == 'J',
     };
     text.chars().map(condition).collect()
@@ -128,6 +129,116 @@ fn a_failed_server_keeps_its_connections_if_it_is_drained_or_may_soon_be_used_ag
 
     assert_eq!(weights_after(&open, "UU JU DU")[0], None);
     assert_eq!(weights_after(&LvsService { fail_open: false, ..open }, "UU JU")[0], None);
+}
+
+/// What each server has after `states`: its weight (`+`), weight 0 (`0`), or no entry (`-`).
+fn usage_after(change: impl Fn(&mut LvsService), states: &str) -> String {
+    let count = states.split(' ').next().unwrap().len();
+    let mut config = service(&Vec::from_iter((1..).take(count)));
+    change(&mut config);
+
+    let step = |entry: Option<Entry>, state: &str| {
+        Some(desired(&config, &conditions(state), entry.as_ref()))
+    };
+    let entry = states.split(' ').fold(None, step).unwrap();
+    let usage = config.servers.iter().map(|server| match entry.servers.get(&server.address) {
+        None => '-',
+        Some(it) if it.weight == 0 => '0',
+        Some(_) => '+',
+    });
+    usage.collect()
+}
+
+#[test]
+fn at_most_a_third_of_the_usable_servers_or_one_of_two_is_suspended() {
+    for (states, expected) in [
+        ("S", "+"),
+        ("US", "+0"),
+        ("SS", "0+"),
+        ("USU", "+0+"),
+        ("USU UUU", "+++"),
+        ("USU UDU", "+-+"),
+        ("SSSSS", "0++++"),
+        ("SSSSSS", "00++++"),
+        // Servers that are drained, down or not checked yet neither count nor use up the share.
+        ("Su", "+0"),
+        ("SD", "+-"),
+        ("SP", "+0"),
+        ("sSU", "00+"),
+        ("DSU", "-0+"),
+        ("SSUUUu", "0++++0"),
+        ("SSUUUD", "0++++-"),
+    ] {
+        assert_eq!(usage_after(|_| {}, states), expected, "{states}");
+    }
+    assert_eq!(usage_after(|it| it.servers[1].weight = 0, "SU"), "+0");
+    assert_eq!(usage_after(|it| it.servers[0].weight = 0, "SSU"), "00+");
+}
+
+#[test]
+fn a_suspended_server_is_replaced_only_when_it_passes_or_is_down() {
+    for (states, expected) in [
+        ("UUU UUS SSS", "++0"),
+        ("UUU UUS SSS SUS SSS", "++0"),
+        ("UUU UUS SSS USU", "+0+"),
+        ("UUU UUS SSS SSJ", "0+0"),
+        // The last usable server gets its weight back.
+        ("UU US JS", "0+"),
+        ("UU US JS JJ", "++"),
+    ] {
+        assert_eq!(usage_after(|_| {}, states), expected, "{states}");
+    }
+}
+
+#[test]
+fn a_suspension_leaves_min_servers_and_never_calls_for_the_sorry_server() {
+    for (min_servers, expected) in [(4, "00++++"), (5, "0+++++"), (6, "++++++")] {
+        let change = |it: &mut LvsService| {
+            (it.min_servers, it.sorry_server) = (min_servers, Some(server(at(9))));
+        };
+        assert_eq!(usage_after(change, "SSSUUU"), expected, "{min_servers}");
+    }
+}
+
+#[test]
+fn no_server_is_suspended_if_clients_are_bound_to_it() {
+    for (scheduler, hashes_port, persistence_seconds, expected) in [
+        ("mh", true, 0, "0++"),
+        ("sh", true, 0, "0++"),
+        ("wlc", false, 0, "0++"),
+        ("mh", false, 0, "+++"),
+        ("sh", false, 0, "+++"),
+        ("dh", true, 0, "+++"),
+        ("mh", true, 1, "+++"),
+        ("rr", false, 1, "+++"),
+    ] {
+        let change = |it: &mut LvsService| {
+            it.scheduler = scheduler.to_owned();
+            (it.flags[1], it.persistence_seconds) = (hashes_port, persistence_seconds);
+        };
+        assert_eq!(usage_after(change, "SUU"), expected, "{scheduler} {persistence_seconds}");
+    }
+}
+
+#[test]
+fn suspensions_are_stable_and_never_remove_a_server() {
+    let letters = ['U', 'S', 'D', 'P', 's'];
+    let state = |number: usize| {
+        conditions(&String::from_iter([1, 5, 25].map(|digit| letters[number / digit % 5])))
+    };
+    let config = service(&[1, 2, 3]);
+
+    for case in 0..125 * 125 {
+        let before = desired(&config, &state(case / 125), None);
+        let now = state(case % 125);
+        let wanted = desired(&config, &now, Some(&before));
+        assert_eq!(desired(&config, &now, Some(&wanted)), wanted, "{case}");
+
+        let responsive = Vec::from_iter(now.iter().map(|it| Condition { is_silent: false, ..*it }));
+        let otherwise = desired(&config, &responsive, Some(&before));
+        assert!(wanted.servers.keys().eq(otherwise.servers.keys()), "{case}");
+        assert!(changes(Some(&otherwise), &wanted).len() <= 1, "{case}");
+    }
 }
 
 #[test]
@@ -310,6 +421,61 @@ async fn a_server_follows_its_check_and_a_restart_adopts_it() {
     table.pass_until(&mut manager, |_| logged().lines().count() == 3).await;
     assert!(table.services()[0].servers.is_empty());
     assert_eq!(logged(), "server-up 127.0.0.1:80\nserver-down 127.0.0.1:80\nservice-down\n");
+}
+
+/// Two servers. The first has a check that always passes, and a TCP check of a different address.
+fn with_checked_listener(listener: &TcpListener, fall: u32) -> LvsService {
+    let mut web = checked(LvsProbe::Command(vec!["true".to_owned()], at(1)));
+    let probe = LvsProbe::Tcp(listener.local_addr().unwrap());
+    let tcp = LvsCheck { probe, rise: 1000, fall, ..web.servers[0].checks[0].clone() };
+    web.servers[0].checks.push(tcp);
+    web.servers.push(server(at(2)));
+    web
+}
+
+#[tokio::test]
+async fn one_run_changes_the_weight_without_a_poll_a_hook_or_an_alarm() {
+    let (directory, table) = (tempfile::tempdir().unwrap(), Table::default());
+    let address = vipward_test_support::reserve_port();
+    let listener = TcpListener::bind(address).await.unwrap();
+    let mut manager = start(directory.path(), &[with_checked_listener(&listener, 1000)]);
+
+    let mut follow_until = async |weight: u32| {
+        loop {
+            let report = table.pass(&mut manager).await;
+            if table.services()[0].servers[0].weight == weight {
+                assert_eq!(report.services[0].servers[0].health, Health::Up);
+                assert!(report.dead.is_empty() && report.problems.is_empty());
+                return;
+            }
+            timeout(Duration::from_secs(30), manager.changed()).await.unwrap();
+        }
+    };
+
+    follow_until(3).await;
+    drop(listener);
+    follow_until(0).await;
+    let _listener = TcpListener::bind(address).await.unwrap();
+    follow_until(3).await;
+}
+
+#[tokio::test]
+async fn a_suspension_does_not_shorten_the_time_that_fail_open_keeps_a_failed_server() {
+    let (directory, table) = (tempfile::tempdir().unwrap(), Table::default());
+    let listener = TcpListener::bind("127.0.0.77:0").await.unwrap();
+    let mut web = LvsService { fail_open: true, ..with_checked_listener(&listener, 20) };
+    web.servers[0].checks[1].rise = 1;
+    let mut manager = start(directory.path(), &[web]);
+    table
+        .pass_until(&mut manager, |report| report.services[0].servers[0].health == Health::Up)
+        .await;
+
+    drop(listener);
+    table.pass_until(&mut manager, |report| !report.dead.is_empty()).await;
+    // `fall` runs take 2 s, and the server stays for as long again.
+    let down_at = Instant::now();
+    table.pass_until(&mut manager, |_| table.services()[0].servers.len() == 1).await;
+    assert!(down_at.elapsed() > Duration::from_secs(1));
 }
 
 #[tokio::test]
