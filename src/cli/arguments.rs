@@ -306,7 +306,8 @@ pub(super) enum Command {
         /// Merge the event logs of all nodes.
         #[arg(long, conflicts_with = "follow")]
         all: bool,
-        /// Show events since a UTC time (`2026-12-18 21:30`, `21:30`, `yesterday`) or for a period (`10m`).
+        /// Show events since a UTC time (`2026-12-18 21:30`, `21:30`, `yesterday`) or for a period (`10m`). Default:
+        /// the last 200 events, unless `--all` or `--json` is given.
         #[arg(long, value_name = "T")]
         since: Option<String>,
         /// Print one JSON object per line.

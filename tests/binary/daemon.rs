@@ -174,6 +174,38 @@ fn events_come_from_the_daemon_or_from_disk_if_it_is_not_running() {
 }
 
 #[test]
+fn only_the_last_events_of_a_long_log_are_shown_unless_more_are_requested() {
+    let mut cluster = Cluster::settled();
+    assert_eq!(cluster.ask(0, &["events"]).exits(0).stderr, "");
+
+    let old = r#"{"seq":0,"at":"2020-01-01T00:00:00.000Z","node":"lb-a","event":"old"}"#;
+    let rotated = cluster.plan.path("lb-a/state/journal.jsonl.1");
+    std::fs::write(rotated, format!("{old}\n").repeat(300)).unwrap();
+    let file = cluster.plan.file(0);
+
+    for is_running in [true, false] {
+        if !is_running {
+            cluster.kill(0);
+        }
+        let events = |options: &[&str]| {
+            let arguments = [&["events", "--config", file.to_str().unwrap()], options].concat();
+            cluster.ask(0, &arguments).exits(0)
+        };
+
+        let last = events(&[]);
+        assert_eq!(last.stdout.lines().count(), 200);
+        assert!(last.stdout.contains("role-changed"), "{}", last.stdout);
+        assert!(last.stderr.contains("last 200 events"), "{}", last.stderr);
+
+        for options in [&["--json"][..], &["--since", "2000-01-01"]] {
+            let all = events(options);
+            assert_eq!(all.stdout.lines().filter(|line| line.contains("2020-01-01")).count(), 300);
+            assert_eq!(all.stderr, "");
+        }
+    }
+}
+
+#[test]
 fn events_are_followed_across_a_failover_and_a_restart() {
     let mut cluster = Cluster::settled();
     let socket = cluster.socket(1);

@@ -406,10 +406,10 @@ pub(crate) fn handle(
     );
 
     let events: EventSource = Arc::new(move |query| {
-        let EventQuery { since, after, follow } = query.clone();
+        let EventQuery { since, after, last, follow } = query.clone();
         // An invalid cursor is ignored.
         let after = after.and_then(|after| after.parse().ok());
-        let query = JournalQuery { since, after, follow };
+        let query = JournalQuery { since, after, last, follow };
         journal.stream(&query).map_err(Into::into)
     });
     let metrics: MetricsSource = Arc::new(move || Box::pin(Arc::clone(&gauges).render()));

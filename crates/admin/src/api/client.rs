@@ -317,6 +317,9 @@ impl Client {
         if let Some(after) = &query.after {
             path.append_pair("after", after);
         }
+        if let Some(last) = query.last {
+            path.append_pair("last", &last.to_string());
+        }
 
         let path = path.finish().replace("?&", "?");
         let (answer, driver) = self.send(Method::GET, &path, Vec::new(), RESPONSE_TIMEOUT).await?;
@@ -466,7 +469,7 @@ impl EventLines {
     /// [`ClientError::NoDaemon`] if the daemon went away.
     pub async fn next(&mut self) -> Result<Option<String>, ClientError> {
         loop {
-            while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+            while let Some(end) = memchr::memchr(b'\n', &self.buffer) {
                 let line = self.buffer.split_to(end);
                 self.buffer.advance(1);
                 // An empty line is a keep-alive.

@@ -243,6 +243,8 @@ pub struct EventQuery {
     pub since: Option<String>,
     /// The ID of the last line received, for resuming after a disconnect.
     pub after: Option<String>,
+    /// The limit on past records, of which the newest are kept. Older daemons ignore it.
+    pub last: Option<u16>,
     /// Whether to keep streaming new records.
     #[serde(default)]
     pub follow: bool,

@@ -427,7 +427,7 @@ async fn events(
     let kind = match shared.framing {
         Framing::Lines => "application/x-ndjson",
         Framing::Events => {
-            query.follow = true;
+            (query.follow, query.last) = (true, None);
             // A reconnecting browser requests the same URL, and sends the last event ID that it received.
             if let Some(last) = last_event(&headers) {
                 query = EventQuery { since: None, after: Some(last), ..query };

@@ -60,7 +60,15 @@ impl Body for EventBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let text = match (self.lines.poll_recv(context), self.framing) {
             (Poll::Ready(None), _) => return Poll::Ready(None),
-            (Poll::Ready(Some((_, line))), Framing::Lines) => format!("{line}\n"),
+            (Poll::Ready(Some((_, line))), Framing::Lines) => {
+                // A frame costs a write here and a wake-up in the reader, so it takes all lines that are waiting.
+                let mut text = format!("{line}\n");
+                for _ in 0..self.lines.len() {
+                    let Ok((_, line)) = self.lines.try_recv() else { break };
+                    text.extend([&line, "\n"]);
+                }
+                text
+            }
             (Poll::Ready(Some((id, line))), Framing::Events) => {
                 format!("id: {id}\ndata: {}\n\n", redact(&line))
             }

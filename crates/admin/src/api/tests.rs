@@ -467,8 +467,11 @@ async fn operators_send_queries_and_commands() {
     assert_eq!(lines.next().await.unwrap().as_deref(), Some(r#"{"seq":2}"#));
     assert_eq!(lines.next().await.unwrap(), None);
     let since = Some("yesterday".to_owned());
-    let wrong =
-        client.events(&EventQuery { since, follow: true, after: None }).await.err().unwrap();
+    let wrong = client
+        .events(&EventQuery { since, follow: true, ..EventQuery::default() })
+        .await
+        .err()
+        .unwrap();
     assert_eq!((wrong.to_string().as_str(), wrong.exit_code()), ("yesterday is no time", 1));
 
     // A daemon that goes away ends a stream with an error.

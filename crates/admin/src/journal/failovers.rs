@@ -85,7 +85,8 @@ pub(super) fn is_failover_event(event: &str) -> bool {
 /// Whether [`summarize_failovers`] needs this journal line.
 pub(super) fn is_failover_line(line: &str) -> bool {
     // This cannot match inside a JSON string, where the quotes would be escaped.
-    let is = |event| line.contains(&format!("\"event\":\"{event}\""));
+    let event = line.split_once("\"event\":\"").and_then(|(_, rest)| rest.split('"').next());
+    let is = |name| event == Some(name);
     let causes = ["vote-granted", "ordered", "check-changed"];
     let results = ["master-elected", "failover-finished", "failover-incomplete", PROBE_OUTAGE];
     causes.into_iter().chain(results).any(is)

@@ -1,5 +1,6 @@
 //! Streams the journal: first the records on disk, then new records as they are written.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +9,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Semaphore, broadcast, mpsc};
 
 use super::cursor::{CursorFilter, JournalCursor};
-use super::read::{Entry, ReadError, SinceError, parse_since, read};
+use super::read::{Entry, ReadError, Since, SinceError, last_seq, parse_since, read, read_last};
 use super::record::Stamp;
 use super::{Journal, LiveLine, Record};
 
@@ -20,6 +21,8 @@ pub struct JournalQuery {
     pub since: Option<String>,
     /// The last record received, for resuming after a disconnect.
     pub after: Option<JournalCursor>,
+    /// The limit on the records from disk, of which the newest are kept. It is ignored with `after`.
+    pub last: Option<u16>,
     /// Whether to keep streaming new records.
     pub follow: bool,
 }
@@ -48,13 +51,13 @@ impl Journal {
         // Subscribe first, so that records written while the files are read are delivered afterwards.
         let (live, written) = self.subscribe();
         let history = since.is_some() || query.after.is_some() || !query.follow;
-        let (after, follow) = (query.after.clone(), query.follow);
+        let (after, last, follow) = (query.after.clone(), query.last, query.follow);
 
         let (lines, reader) = mpsc::channel(READER_CAPACITY);
         let journal = self.clone();
         tokio::spawn(async move {
             let newest = match history {
-                true => journal.send_history(since, after, &lines).await,
+                true => journal.send_history(since, after, last, &lines).await,
                 false => Some(written),
             };
             if let Some(newest) = newest.filter(|_| follow) {
@@ -68,8 +71,9 @@ impl Journal {
     /// disconnected or is too slow.
     async fn send_history(
         &self,
-        since: Option<super::Since>,
+        since: Option<Since>,
         after: Option<JournalCursor>,
+        last: Option<u16>,
         lines: &mpsc::Sender<StreamedLine>,
     ) -> Option<u64> {
         let permit = tokio::select! {
@@ -89,7 +93,12 @@ impl Journal {
                 let _permit = permit;
                 let _ = journal.flush(FLUSH_TIMEOUT);
                 let directory = &journal.inner.settings.directory;
-                match read(directory, None) {
+                // The records that are not selected are no gap.
+                last_found.fetch_max(last_seq(directory).unwrap_or(0), Ordering::Relaxed);
+
+                // A cursor is found only among all records.
+                let (from, last) = if after.is_some() { (None, None) } else { (since, last) };
+                match select(directory, from, last) {
                     Ok(records) => {
                         let mut after = CursorFilter::new(directory, after);
                         let wanted = |entry: &Entry| {
@@ -158,6 +167,17 @@ impl Journal {
     fn cursor(&self, seq: u64) -> String {
         JournalCursor { seq, boot: self.inner.boot.clone() }.to_string()
     }
+}
+
+fn select(
+    directory: &Path,
+    since: Option<Since>,
+    last: Option<u16>,
+) -> Result<Box<dyn Iterator<Item = Entry>>, ReadError> {
+    Ok(match last {
+        Some(count) => Box::new(read_last(directory, since, count.into())?.into_iter()),
+        None => Box::new(read(directory, since)?),
+    })
 }
 
 /// Returns whether the reader accepted the line in time.

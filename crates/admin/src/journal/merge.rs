@@ -1,25 +1,17 @@
 //! Truncates journals for transfer, and merges the journals of several nodes.
 
-use std::collections::VecDeque;
-
 use super::Entry;
 
-/// Returns the last lines that fit in `max_bytes`, each followed by a newline.
-#[must_use]
-pub fn tail_lines(lines: impl Iterator<Item = String>, max_bytes: usize) -> Vec<u8> {
-    let mut kept = VecDeque::new();
+/// Returns the newest lines that fit in `max_bytes`, oldest first, and each followed by a newline.
+pub(super) fn tail_lines(newest_first: impl Iterator<Item = String>, max_bytes: usize) -> Vec<u8> {
     let mut length = 0;
-    for line in lines {
+    let kept = newest_first.take_while(|line| {
         length += line.len() + 1;
-        kept.push_back(line);
-        while length > max_bytes {
-            let Some(oldest) = kept.pop_front() else { break };
-            length -= oldest.len() + 1;
-        }
-    }
+        length <= max_bytes
+    });
 
-    let mut text = Vec::with_capacity(length);
-    for line in kept {
+    let mut text = Vec::new();
+    for line in Vec::from_iter(kept).into_iter().rev() {
         text.extend_from_slice(line.as_bytes());
         text.push(b'\n');
     }
@@ -57,7 +49,7 @@ mod tests {
 
     #[test]
     fn truncation_keeps_the_newest_lines() {
-        let lines = || ["one", "two", "three"].into_iter().map(str::to_owned);
+        let lines = || ["three", "two", "one"].into_iter().map(str::to_owned);
         assert_eq!(tail_lines(lines(), 100), b"one\ntwo\nthree\n");
         assert_eq!(tail_lines(lines(), 10), b"two\nthree\n");
         assert_eq!(tail_lines(lines(), 9), b"three\n");

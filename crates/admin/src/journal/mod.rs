@@ -11,6 +11,7 @@
 mod cursor;
 mod failovers;
 mod follow;
+mod lines;
 mod merge;
 mod outages;
 mod read;
@@ -27,10 +28,11 @@ use std::time::Duration;
 pub use cursor::{JournalCursor, JournalCursorError};
 pub use failovers::{FailoverStages, FailoverSummary, summarize_failovers};
 pub use follow::{JournalQuery, StreamedLine};
-pub use merge::{merge_by_time, tail_lines};
+pub use merge::merge_by_time;
 pub use outages::MeasuredOutage;
 pub use read::{
     Entry, ReadError, Since, SinceError, ends_in_maintenance, master_of_term, parse_since, read,
+    read_last,
 };
 pub use record::Record;
 use record::Stamp;
@@ -186,14 +188,9 @@ impl Journal {
     #[must_use]
     pub fn tail(&self, since: Since, failovers_only: bool, max_bytes: usize) -> Vec<u8> {
         let _ = self.flush(Duration::from_secs(1)); // On a timeout, use what is already on disk.
-        match read(&self.inner.settings.directory, Some(since)) {
-            Ok(entries) => {
-                let lines = entries.map(|entry| entry.line);
-                tail_lines(
-                    lines.filter(|line| !failovers_only || failovers::is_failover_line(line)),
-                    max_bytes,
-                )
-            }
+        let is_wanted = |line: &String| !failovers_only || failovers::is_failover_line(line);
+        match read::read_backwards(&self.inner.settings.directory, Some(since), is_wanted) {
+            Ok(entries) => merge::tail_lines(entries.map(|entry| entry.line), max_bytes),
             Err(error) => {
                 tracing::warn!("{error}");
                 Vec::new()

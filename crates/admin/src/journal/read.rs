@@ -1,7 +1,7 @@
 //! Reads the journal files. Works without a running daemon.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
+use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -13,14 +13,13 @@ use serde_json::{Map, Value};
 use vipward_sys::duration;
 
 use super::JournalCursor;
+use super::lines::{self, Cutoff};
 
 /// The file that is being appended to.
 pub(super) const CURRENT_FILE: &str = "journal.jsonl";
 /// The rotated file.
 pub(super) const PREVIOUS_FILE: &str = "journal.jsonl.1";
 
-/// The length limit of a line. vipward writes no longer ones.
-const MAX_LINE_BYTES: usize = 1 << 20;
 /// How much of the end of a file is read to find the last sequence number.
 const TAIL_BYTES: u64 = 256 << 10;
 
@@ -133,6 +132,50 @@ pub fn read(
     directory: &Path,
     since: Option<Since>,
 ) -> Result<impl Iterator<Item = Entry> + use<>, ReadError> {
+    let cutoff = Cutoff::new(since);
+    let files = open_files(directory)?;
+    Ok(entries(files.flat_map(move |file| lines::oldest_first(file, cutoff.clone())), since))
+}
+
+/// Like [`read`], but newest first, and only the lines that `is_wanted`, which are selected before they are parsed.
+pub(super) fn read_backwards<F: FnMut(&String) -> bool>(
+    directory: &Path,
+    since: Option<Since>,
+    is_wanted: F,
+) -> Result<impl Iterator<Item = Entry> + use<F>, ReadError> {
+    let cutoff = Cutoff::new(since);
+    let files = open_files(directory)?.rev();
+    let lines = files.flat_map(move |file| lines::newest_first(file, cutoff.clone()));
+    Ok(entries(lines.filter(is_wanted), since))
+}
+
+/// The last `count` records that [`read`] would return, oldest first.
+///
+/// # Errors
+///
+/// As for [`read`].
+pub fn read_last(
+    directory: &Path,
+    since: Option<Since>,
+    count: usize,
+) -> Result<Vec<Entry>, ReadError> {
+    let mut last: Vec<Entry> = read_backwards(directory, since, |_| true)?.take(count).collect();
+    last.reverse();
+    Ok(last)
+}
+
+fn entries(
+    lines: impl Iterator<Item = String>,
+    since: Option<Since>,
+) -> impl Iterator<Item = Entry> {
+    let entries = lines.filter_map(|line| Entry::parse(&line));
+    entries.filter(move |entry| since.is_none_or(|since| entry.at >= since))
+}
+
+/// The journal's files, the older one first.
+fn open_files(
+    directory: &Path,
+) -> Result<impl DoubleEndedIterator<Item = File> + use<>, ReadError> {
     // Open both files before reading either, so that a concurrent rotation loses no records.
     let current = open(&directory.join(CURRENT_FILE))?;
     let previous = open(&directory.join(PREVIOUS_FILE))?;
@@ -144,17 +187,15 @@ pub fn read(
     // Both names refer to the same file if it was rotated between the two calls.
     let previous = previous
         .filter(|file| current.as_ref().is_none_or(|current| identity(current) != identity(file)));
-    let lines = previous.into_iter().chain(current).flat_map(lines);
-    let entries = lines.filter_map(|line| Entry::parse(&line));
-    Ok(entries.filter(move |entry| since.is_none_or(|since| entry.at >= since)))
+    Ok(previous.into_iter().chain(current))
 }
 
 /// Whether the last `standing-changed` record in the journal put the node into maintenance mode.
 #[must_use]
 pub fn ends_in_maintenance(directory: &Path) -> bool {
-    let Ok(entries) = read(directory, None) else { return false };
-    let standings = entries.filter(|entry| entry.line.contains("\"standing-changed\""));
-    let last = standings.last().map(|entry| entry.fields());
+    let is_standing = |line: &String| line.contains("\"standing-changed\"");
+    let Ok(mut standings) = read_backwards(directory, None, is_standing) else { return false };
+    let last = standings.next().map(|entry| entry.fields());
     last.is_some_and(|fields| {
         fields.get("event").is_some_and(|event| event == "standing-changed")
             && fields.get("to").is_some_and(|to| to == "maintenance")
@@ -164,8 +205,8 @@ pub fn ends_in_maintenance(directory: &Path) -> bool {
 /// The name of the node that was master of `group` in `term`, if the journal records that election.
 #[must_use]
 pub fn master_of_term(directory: &Path, group: &str, term: u64) -> Option<String> {
-    let candidates = read(directory, None).ok()?.filter(|entry| entry.line.contains("\"master"));
-    let masters = candidates.filter_map(|entry| {
+    let mut candidates = read_backwards(directory, None, |line| line.contains("\"master")).ok()?;
+    candidates.find_map(|entry| {
         let fields = entry.fields();
         let text = |name| fields.get(name).and_then(Value::as_str);
         let master = match (text("event")?, text("to")?) {
@@ -175,8 +216,7 @@ pub fn master_of_term(directory: &Path, group: &str, term: u64) -> Option<String
         };
         (text("group")? == group && fields.get("term")?.as_u64()? == term)
             .then(|| master.to_owned())
-    });
-    masters.last()
+    })
 }
 
 fn identity(file: &File) -> Option<(u64, u64)> {
@@ -197,26 +237,13 @@ fn open(path: &Path) -> Result<Option<File>, ReadError> {
     }
 }
 
-/// The lines of a file, up to its end or the first that cannot be read.
-fn lines(file: File) -> impl Iterator<Item = String> {
-    let mut reader = BufReader::new(file);
-    std::iter::from_fn(move || {
-        let mut line = Vec::new();
-        let limit = MAX_LINE_BYTES as u64;
-        match io::Read::take(&mut reader, limit).read_until(b'\n', &mut line) {
-            Ok(0) | Err(_) => None,
-            Ok(_) => Some(String::from_utf8_lossy(line.trim_ascii_end()).into_owned()),
-        }
-    })
-}
-
 /// The number of the last record on disk.
 pub(super) fn last_seq(directory: &Path) -> Option<u64> {
     [CURRENT_FILE, PREVIOUS_FILE].iter().find_map(|name| {
         let mut file = open(&directory.join(name)).ok()??;
         let length = file.metadata().ok()?.len();
         file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES))).ok()?;
-        lines(file).filter_map(|line| Entry::parse(&line)).map(|entry| entry.seq).max()
+        entries(lines::oldest_first(file, Cutoff::default()), None).map(|entry| entry.seq).max()
     })
 }
 

@@ -329,6 +329,48 @@ async fn a_follower_gets_each_line_once() {
     assert!(journal.stream(&wrong).is_err());
 }
 
+#[test]
+fn records_are_selected_by_time_even_if_the_clock_was_set_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let line = |(seq, minute): (u64, u8)| {
+        format!("{{\"seq\":{seq},\"at\":\"2026-12-18T21:{minute:02}:00.000Z\"}}\n")
+    };
+    for (name, records) in
+        [(PREVIOUS_FILE, [(1, 10), (2, 40), (3, 5)]), (CURRENT_FILE, [(4, 30), (5, 29), (6, 31)])]
+    {
+        std::fs::write(dir.path().join(name), records.map(line).concat() + "{\"seq\":7,").unwrap();
+    }
+
+    let since = "2026-12-18T21:30:00Z".parse().ok();
+    let numbers = |entries: Vec<Entry>| Vec::from_iter(entries.iter().map(|entry| entry.seq));
+    assert_eq!(numbers(read(dir.path(), since).unwrap().collect()), [2, 4, 6]);
+    assert_eq!(numbers(read_last(dir.path(), since, 9).unwrap()), [2, 4, 6]);
+    assert_eq!(numbers(read_last(dir.path(), None, 4).unwrap()), [3, 4, 5, 6]);
+}
+
+#[tokio::test]
+async fn a_follower_sees_no_gap_after_the_records_that_it_has_left_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = open(dir.path(), 1 << 20);
+    (0..5).for_each(|_| journal.write(Record::started("0.1.0")));
+
+    let last = JournalQuery { last: Some(2), ..JournalQuery::default() };
+    assert_eq!(numbers(&journal, &last, 5).await, [4, 5]);
+
+    let since = Some("2999-01-01".to_owned());
+    let mut lines = journal.stream(&JournalQuery { since, follow: true, ..last }).unwrap();
+    let first_line = async {
+        loop {
+            tokio::select! {
+                line = lines.recv() => break line.unwrap().1,
+                () = tokio::time::sleep(Duration::from_millis(200)) => journal.write(Record::started("0.1.0")),
+            }
+        }
+    };
+    let line = tokio::time::timeout(TEST_TIMEOUT, first_line).await.unwrap();
+    assert!(line.contains("\"started\""), "{line}");
+}
+
 #[tokio::test]
 async fn a_slow_follower_receives_a_gap_record() {
     let dir = tempfile::tempdir().unwrap();
@@ -381,7 +423,7 @@ async fn a_disconnected_reader_resumes_at_its_cursor() {
 
     let query = |seq, boot: u128| {
         let cursor: JournalCursor = format!("{seq}-{}", BootId(boot)).parse().unwrap();
-        JournalQuery { after: Some(cursor), follow: true, since: None }
+        JournalQuery { after: Some(cursor), follow: true, ..JournalQuery::default() }
     };
     assert_eq!(numbers(&journal, &query(17, 7), 20).await, [18, 19, 20]);
 
