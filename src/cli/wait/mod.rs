@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use vipward_admin::api::{Client, ClientError, FindingSeverity};
 use vipward_core::{RoleName, WarningName};
 
@@ -58,6 +59,7 @@ pub(super) async fn wait(
     let left = || limit.saturating_sub(started.elapsed());
     let (mut safe_since, mut responding_since) = (None, None);
     let (mut announced, mut notes) = (Vec::new(), Vec::new());
+    let mut has_tested_site = false;
 
     let unmet = loop {
         let mut unmet =
@@ -81,7 +83,13 @@ pub(super) async fn wait(
                 unmet.extend(loaded::unmet(&client, time_limit).await);
             }
 
+            // The preflight accompanies only the first test of the site, so that a failing site causes few cloud calls.
+            let start_preflight =
+                || AbortOnDropHandle::new(tokio::spawn(new_preflight(client.clone(), time_limit)));
+            let preflight = (unmet.is_empty() && !has_tested_site).then(start_preflight);
+
             if has_daemon && !allowed.errors && (has_expired || unmet.is_empty()) {
+                has_tested_site = true;
                 let (failures, untested) = site::test(&client).await;
                 unmet.extend(failures);
                 (notes, pause) = (untested, SITE_PERIOD);
@@ -97,7 +105,12 @@ pub(super) async fn wait(
             }
 
             if unmet.is_empty() {
-                unmet.extend(new_preflight(daemon, time_limit).await);
+                let result = preflight.unwrap_or_else(start_preflight).await;
+                let failure = result.unwrap_or_else(|error| Some(error.to_string()));
+                unmet.extend(failure.map(|why| Unmet {
+                    condition: Condition::Eligible,
+                    message: format!("this node's preflight fails: {why}"),
+                }));
                 pause = PREFLIGHT_PERIOD;
             } else {
                 // The health checks have so far tested the load balancer's previous files.
@@ -161,8 +174,8 @@ async fn poll(
 }
 
 /// Tests a standby's calls to the cloud and the arbiter, because the results in its status can be a minute old.
-async fn new_preflight(daemon: &SocketArgs, time_limit: Duration) -> Option<Unmet> {
-    let client = Client::new(&daemon.socket());
+/// Returns why they fail.
+async fn new_preflight(client: Client, time_limit: Duration) -> Option<String> {
     let first_error = async {
         if client.status().await?.groups.iter().all(|group| group.role != RoleName::Backup) {
             return Ok::<_, ClientError>(None);
@@ -171,15 +184,11 @@ async fn new_preflight(daemon: &SocketArgs, time_limit: Duration) -> Option<Unme
         Ok(findings.find(|it| it.severity == FindingSeverity::Error))
     };
 
-    let why = match timeout(time_limit, first_error).await {
-        Ok(Ok(finding)) => finding?.message,
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "it did not finish in time".to_owned(),
-    };
-    Some(Unmet {
-        condition: Condition::Eligible,
-        message: format!("this node's preflight fails: {why}"),
-    })
+    match timeout(time_limit, first_error).await {
+        Ok(Ok(finding)) => Some(finding?.message),
+        Ok(Err(error)) => Some(error.to_string()),
+        Err(_) => Some("it did not finish in time".to_owned()),
+    }
 }
 
 fn report(unmet: &[Unmet], limit: Duration, json: bool) -> Exit {

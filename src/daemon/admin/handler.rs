@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::sleep;
 use vipward_admin::api::{
     self, CheckFinding, CheckReport, DaemonHandle, EventQuery, EventSource, ExplainDocument,
     FindingSeverity, MetricsSource, StatusContext, StatusDocument,
@@ -37,6 +39,7 @@ use crate::daemon::host::network_watch;
 use crate::daemon::lvs::directors::Directors;
 use crate::daemon::lvs::status;
 use crate::daemon::peers::queries::LinkPeers;
+use crate::daemon::site::certificate_watch::RELOAD_OVERLAP;
 use crate::daemon::site::discovery;
 use crate::daemon::telemetry::gauges::Gauges;
 use crate::drill::Archive;
@@ -290,13 +293,22 @@ impl AdminHandler {
     /// Tests this node's own load balancer for `vipward wait`, and updates the warnings about it.
     async fn test_site(&self) -> Vec<CheckFinding> {
         let config = Arc::clone(&self.config.borrow());
-        let (mut findings, certificates, (facts, added_names), checks) = tokio::join!(
-            site::probe::findings(&config, self.me),
-            self.survey.await_current(self),
-            self.facts.findings(&config),
-            self.repeat_comparative_checks(&config)
-        );
-        findings.extend(self.test_names(&config, &added_names).await);
+        let survey = self.survey.await_current(self).shared();
+        let requests = async {
+            let (mut findings, (facts, added_names), checks, ()) = tokio::join!(
+                site::probe::findings(&config, self.me),
+                self.facts.findings(&config),
+                self.repeat_comparative_checks(&config),
+                sleep(RELOAD_OVERLAP)
+            );
+            if !self.may_test_names_during_survey().await {
+                survey.clone().await;
+            }
+            findings.extend(self.test_names(&config, &added_names).await);
+            (findings, facts, checks)
+        };
+
+        let ((mut findings, facts, checks), certificates) = tokio::join!(requests, survey.clone());
         findings.extend(facts.into_iter().chain(checks));
         findings.extend(site::probe::untested_warning(&config, self.me));
         findings.extend(certificates);

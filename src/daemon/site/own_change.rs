@@ -10,6 +10,7 @@ use vipward_core::{ChangedSide, CheckEffect, CheckId, RoleName, Status};
 use vipward_sys::clock;
 
 use super::certificate_watch::RELOAD_OVERLAP;
+use super::discovery::{is_running, latest_load};
 use crate::daemon::admin::handler::AdminHandler;
 use crate::site;
 
@@ -63,6 +64,17 @@ impl AdminHandler {
             ),
         });
         findings.collect()
+    }
+
+    /// Whether the load balancer has been described since its last reload, and has no limit that both tests together
+    /// could exceed.
+    pub(crate) async fn may_test_names_during_survey(&self) -> bool {
+        let Some(loaded) = self.facts.loaded.borrow().clone() else { return false };
+        let has_limits = loaded
+            .balancer
+            .all_listeners()
+            .any(|listener| listener.frontend.has_limits() || listener.frontend.counts_connections);
+        !has_limits && is_running(&loaded.balancer) && loaded.load == latest_load(self).await
     }
 
     /// Requests each server name of the groups for which this node is a standby. The last reload has `added` some.

@@ -98,9 +98,13 @@ pub(crate) fn listeners(all: &[Listener]) -> Vec<Listener> {
             continue;
         }
 
+        // Copying all servers for each certificate would take quadratic time and memory.
+        let mut bare = listener.clone();
+        (bare.frontend.sites, bare.frontend.tls_servers) = Default::default();
+
         // One name can select different certificates on different ports.
         for site in sites.iter().filter(|it| certificates.insert((port, &it.certificate))) {
-            let mut reduced = listener.clone();
+            let mut reduced = bare.clone();
             reduced.frontend.sites = vec![site.clone()];
             found.push(reduced);
         }
