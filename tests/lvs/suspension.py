@@ -195,7 +195,7 @@ def packet_loss_cuts_no_connection(cluster: Vpc) -> None:
     with Sessions(cluster) as sessions, watching(cluster) as history:
         set_loss("-A")
         sessions.keep_busy(LOSS_SECONDS)
-        deadline = time.monotonic() + 4 * LOSS_SECONDS
+        deadline = time.monotonic() + 10 * LOSS_SECONDS
         while not any(history) and time.monotonic() < deadline:
             sessions.keep_busy(1)
         set_loss("-D")
