@@ -57,7 +57,7 @@ fn exemption(config: &Config, proxy: Proxy) -> String {
         }
     };
     format!(
-        "on every node, {change}, and reload {} (docs/checks-and-hooks.md#limits-for-each-client)",
+        "on every node, {change}, and reload {} (docs/checks.md#limits-for-each-client)",
         proxy.name()
     )
 }

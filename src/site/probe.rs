@@ -19,7 +19,7 @@ use vipward_sys::terminal::printable;
 use super::{client_address, destinations, local_addresses, monitored};
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
-const UNTESTED: &str = "the site was not tested, because no group has a probe; see docs/probe.md";
+const UNTESTED: &str = "the site was not tested, because no group has a probe; see docs/checks.md";
 
 /// Why a request did not pass.
 #[derive(Debug, thiserror::Error)]

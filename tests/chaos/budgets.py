@@ -8,7 +8,7 @@ from .actions import Effect, Symptom
 from .layout import Layout
 from .plan import Plan, Step
 
-# docs/checks-and-hooks.md and docs/reference/configuration.md
+# docs/reference/checks.md and docs/reference/configuration.md
 CHECK_INTERVAL, CHECK_TIMEOUT, FALL, RISE, GRACE = 1.0, 0.5, 3, 2, 0.5
 ARBITER_LEASE, CALL_TIMEOUT = 5.0, 5.0
 # docs/addresses.md, "A lost default route"

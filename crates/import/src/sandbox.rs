@@ -4,7 +4,7 @@ use crate::note::{ConfLocation, Note, shown};
 use crate::scripts::{Inspection, tokens, unwrapped};
 use crate::shell::{Statement, file_name, statements};
 
-const HELP: &str = "docs/checks-and-hooks.md";
+const HELP: &str = "docs/hooks.md";
 /// Programs that start a service.
 pub(crate) const SERVICES: [&str; 5] = ["nginx", "openresty", "haproxy", "httpd", "apachectl"];
 /// Programs that require root, a capability or a setuid bit.

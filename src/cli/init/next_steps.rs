@@ -84,7 +84,7 @@ pub(super) fn recommendation(plan: &Plan) -> Option<&'static str> {
     let is_undecided = !plan.is_probe_given && !plan.is_probe_declined;
     (is_undecided && plan.service.probes.is_empty()).then_some(
         "Recommended for an HTTP service, but not enabled:\n  \
-         --probe URL: without it, no alarm reports a firewall or route that blocks the VIP (docs/probe.md)",
+         --probe URL: without it, no alarm reports a firewall or route that blocks the VIP (docs/checks.md)",
     )
 }
 

@@ -383,7 +383,7 @@ mod tests {
             lb-a     10.0.1.10  master   –           pass           pass       in sync\n\
             lb-b     10.0.1.11  standby  NO          nginx failing  pass       in sync\n\
             witness  10.0.1.11  witness  –           –              –          in sync\n\n\
-            site: not tested; add `probe.http` to the group (docs/probe.md)\n\
+            site: not tested; add `probe.http` to the group (docs/checks.md)\n\
             alarms: no-standby (page, ?)\n\
             alarm clock (note, ?): lb-b is 3 s ahead\n\
             last failover 00:00:00 UTC, ";

@@ -34,7 +34,7 @@ pub(super) fn write(page: &mut String, groups: &[GroupDocument]) -> fmt::Result 
     }
     writeln!(
         page,
-        "{}: not tested; add `probe.http` to the group (docs/probe.md)",
+        "{}: not tested; add `probe.http` to the group (docs/checks.md)",
         label(&untested.join(", "))
     )
 }

@@ -44,7 +44,7 @@ impl Subject<'_> {
             Err(reason) => {
                 self.warn(&format!(
                     "the comparative check was omitted, because {reason}. Unless the daemon finds a suitable page, a \
-                     master that returns only errors keeps the VIP (docs/site.md#supplied-checks)"
+                     master that returns only errors keeps the VIP (docs/reference/checks.md#supplied-checks)"
                 ));
                 None
             }

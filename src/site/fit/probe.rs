@@ -252,14 +252,14 @@ impl Subject<'_> {
             let ports = port_ranges(&self.ports().tcp).join(", ");
             return self.warn(&format!(
                 "the probe was omitted, because it requires HTTP, and no request has passed on TCP {ports}. Failover \
-                 does not need the probe, but no alarm will report a firewall or route that blocks the VIP (docs/probe.md)"
+                 does not need the probe, but no alarm will report a firewall or route that blocks the VIP (docs/checks.md)"
             ));
         };
 
         if probe.outcome == Outcome::Untested {
             self.warn(
                 "the probe cannot be tested without the VIP. It sends a malformed request, so it does not test the \
-                 backends; to test them, set a working URL and `host` in `probe.http` (docs/probe.md)",
+                 backends; to test them, set a working URL and `host` in `probe.http` (docs/checks.md)",
             );
         }
     }

@@ -142,7 +142,7 @@ impl Tracker {
             Outcome::Rejected(reason) if self.is_master_limiting => {
                 let reason = format!(
                     "the master's limit for each client may have rejected the request ({reason}); exempt this node's address \
-                     (docs/checks-and-hooks.md#limits-for-each-client)"
+                     (docs/checks.md#limits-for-each-client)"
                 );
                 self.inconclusive((first_unanswered, sent), reason);
             }

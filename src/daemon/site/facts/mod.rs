@@ -122,7 +122,7 @@ impl FactProgress {
         let untested = summary.pending + summary.untestable;
         findings.extend((untested > 0).then(|| CheckFinding {
             severity: FindingSeverity::Warning,
-            message: format!("pools and ports that could not be tested: {untested} (docs/site.md#what-is-unknown)"),
+            message: format!("pools and ports that could not be tested: {untested} (docs/reference/checks.md#facts-that-are-unknown)"),
         }));
         (findings, summary.added_names)
     }
