@@ -225,7 +225,7 @@ impl<'a> Source<'a> {
         let procedure = if changes("arbiter") {
             "docs/arbiter.md, Changing the arbiter"
         } else if changes("nodes") {
-            "docs/changes.md, Adding, removing, replacing a node"
+            "docs/reference/membership.md"
         } else if result.changes.iter().all(|change| change.key.starts_with("groups")) {
             "docs/changes.md, Groups and addresses"
         } else {

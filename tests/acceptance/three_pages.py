@@ -1,4 +1,4 @@
-"""A reader follows docs/install.md, docs/deploy.md and docs/alerts.md in turn, and compares the output that they show."""
+"""A reader follows docs/install.md, deploy.md, alerts.md and replace.md in turn, and compares the output that they show."""
 
 import json
 import re
@@ -11,6 +11,7 @@ from live_site import TOKEN, live_site, require_lines
 from waiting import demand, wait_until
 
 DEPLOY, ALERTS = ((REPOSITORY / f"docs/{name}.md").read_text(encoding="utf-8") for name in ("deploy", "alerts"))
+REPLACE = (REPOSITORY / "docs/replace.md").read_text(encoding="utf-8")
 CHAT_PORT = 8065
 BACKEND_PORT, WRONG_PORT = 8080, 8090
 
@@ -117,7 +118,7 @@ def restart_machine(site):
     site.machines["lb-b"].container.wait_booted()
     wait_until("the quarantine", lambda: "quarantined" in site.status("lb-a"))
 
-    follow(site, ALERTS, "vipward sync", "lb-b", {"[y/N]": "y"})
+    follow(site, REPLACE, "vipward sync", "lb-b", {"[y/N]": "y"})
     site.require_healthy()
 
 
@@ -127,7 +128,7 @@ def replace_machine(site):
 
     token = TOKEN.search(site.type_in("lb-a", "sudo vipward init --print-token"))[0]
     site.type_in("lb-b", "sudo vipward init --join --start", {"press Enter": token})
-    follow(site, ALERTS, "vipward sync", "lb-b", {"[y/N]": "y"})
+    follow(site, REPLACE, "vipward sync", "lb-b", {"[y/N]": "y"})
 
 
 def a_reader_deploys_changes_and_handles_a_dead_host(lab):

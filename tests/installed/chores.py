@@ -133,7 +133,8 @@ def add_site(nodes: Nodes) -> None:
 
 def patching_recipe() -> tuple[str, str]:
     """The commands that upgrade a load balancer, and those that reboot it."""
-    upgrade, reboot = blocks("changes.md", "Patching and rebooting", "sh")
+    (upgrade,) = blocks("patching.md", "1. Upgrade both machines", "sh")
+    (reboot,) = blocks("patching.md", "2. Reboot one machine at a time", "sh")
     return upgrade, reboot
 
 

@@ -148,7 +148,7 @@ def a_server_reboots(cluster):
 
 
 def both_directors_reboot(cluster):
-    """Follows docs/changes.md, and ends with a switchover, so that each director serves after its reboot."""
+    """Follows docs/patching.md, and ends with a switchover, so that each director serves after its reboot."""
     for name in (cluster.standby(), cluster.master()):
         cluster.operate(name, "maintenance", "on")
         cluster.reboot(name)

@@ -16,13 +16,15 @@ CONFIG = "/etc/vipward/vipward.toml"
 REQUEST_INTERVAL = 0.05
 
 
-def blocks(page: str, language: str) -> list[str]:
-    return re.findall(rf"```{language}\n(.*?) *```", (REPOSITORY / page).read_text(encoding="utf-8"), re.S)
+def blocks(page: str, language: str, since: str = "") -> list[str]:
+    """The page's code blocks, without those in front of the text `since`."""
+    text = (REPOSITORY / page).read_text(encoding="utf-8")
+    return re.findall(rf"```{language}\n(.*?) *```", text[text.index(since) :], re.S)
 
 
-def commands(page: str) -> list[tuple[str, str]]:
+def commands(page: str, since: str = "") -> list[tuple[str, str]]:
     """Each command of a page's shell blocks, with the place that its comment names, if any."""
-    script = "".join(blocks(page, "sh")).replace("\\\n", "")
+    script = "".join(blocks(page, "sh", since)).replace("\\\n", "")
     lines = [line.partition("# on ") for line in script.splitlines()]
     return [(command.strip(), place) for command, _, place in lines]
 

@@ -133,7 +133,7 @@ class MonitoredCluster:
         text = survivor.read(CONFIG).replace(old.address, new.address)
         survivor.write(CONFIG, text.replace(PRIVATE_IPS["lb-b"], PRIVATE_IPS["new"]))
         operator = Operator(self.nodes)
-        for command, place in commands("docs/replace.md"):
+        for command, place in commands("docs/replace.md", "## The new machine has a different address"):
             if place:
                 operator.follow(command, place)
         operator.follow("sudo vipward wait", "lb-b")

@@ -45,7 +45,7 @@ def replace(image: str, *, has_witness: bool) -> None:
                 .replace(PRIVATE_IPS["lb-b"], PRIVATE_IPS["new"]),
             )
             require_stale_ids_named(survivor, old, new)
-            for command, place in commands("docs/replace.md"):
+            for command, place in commands("docs/replace.md", "## The new machine has a different address"):
                 if place:
                     operator.follow(command, place)
             require(operator.count <= MAX_COMMANDS, f"the recipe has {operator.count} commands")

@@ -64,7 +64,7 @@ impl AdminHandler {
             {
                 Err(format!(
                     "{} is a witness, which needs no maintenance mode; to avoid a page while it is down, put the \
-                     standby in maintenance mode (docs/changes.md, Patching and rebooting)",
+                     standby in maintenance mode (docs/patching.md, A witness)",
                     names.node(node)
                 ))
             }

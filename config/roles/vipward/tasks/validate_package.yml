@@ -63,5 +63,5 @@
         that: vipward_identity.stdout.lower().split() | intersect(vipward_listed_names + vipward_listed_addresses) | length > 0
         fail_msg: >-
           No entry of [[nodes]] has the hostname or an address of {{ inventory_hostname }}: correct the inventory, or
-          add the node manually (docs/changes.md#adding-removing-replacing-a-node)
+          add the node manually (docs/reference/membership.md)
         quiet: true

@@ -29,7 +29,7 @@
         fail_msg: >-
           The role cannot add, remove or replace a node, but {{ vipward_config }} differs from the running configuration in
           {{ vipward_changed_nodes | join(', ') }}. Update the file if it is outdated, or first make the change manually
-          (docs/changes.md#adding-removing-replacing-a-node)
+          (docs/reference/membership.md)
         quiet: true
     # The role applies drop-ins before it reloads.
     - name: Require changes that a reload can apply
