@@ -27,7 +27,7 @@ pub(crate) enum Outcome {
     Failed,
 }
 
-/// The output of `vipward sync --json`. docs/sync.md describes the fields.
+/// The output of `vipward sync --json`. docs/reference/json.md describes the fields.
 #[derive(Default, Serialize)]
 pub(crate) struct Report {
     pub(crate) ok: bool,

@@ -149,7 +149,7 @@ def restart_procedure(cluster: Cluster) -> None:
 
 def pull_repair(cluster: Cluster) -> None:
     master, standby = cluster.settle()
-    manual = (REPOSITORY / "docs/sync.md").read_text(encoding="utf-8")
+    manual = (REPOSITORY / "docs/consistency.md").read_text(encoding="utf-8")
     keys = re.findall(r"## Automatic repair.*?```toml\n(.*?)```", manual, re.S)[0]
     install = re.findall(r"## Automatic repair.*?```sh\n(.*?)```", manual, re.S)[0]
 

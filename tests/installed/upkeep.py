@@ -47,7 +47,7 @@ def install(nodes: chores.Nodes, cloud: Cloud, *, pulls: bool) -> None:
     )
     first.write(CONFIG, first.read(CONFIG) + TIMING + '\n[site]\nignore = ["pool:certbot"]\n')
     if pulls:
-        keys = chores.blocks("sync.md", "Automatic repair", "toml")[0]
+        keys = chores.blocks("consistency.md", "Automatic repair", "toml")[0]
         first.shell(f"sed -i '/^applied/r /dev/stdin' {CONFIG}; grep -q ^repair {CONFIG}", keys)
 
     token = first.shell("vipward init --print-token")
