@@ -123,7 +123,7 @@ def roll_out(nodes: Nodes, name: str, site: str) -> None:
 
 def add_site(nodes: Nodes) -> None:
     challenges, site = blocks("certificates.md", "Without the bridge", "nginx")
-    roll_out(nodes, "challenges", challenges)
+    roll_out(nodes, "challenges", challenges.replace("10.0.2.10", nodes.balancers[1].address))
     for machine in nodes.in_order():
         follow(machine, blocks("certificates.md", "Without the bridge", "sh")[0])
 

@@ -25,7 +25,7 @@ from procedures.manual import CONFIG, REQUEST_INTERVAL, boot, create  # noqa: E4
 from updates import build_image  # noqa: E402
 
 VARIANTS = ["standby-first", "master-first", "standby-first+pull", "master-first+pull"]
-# The load balancers have the addresses of docs/certificates.md.
+# lb-a has its address in docs/certificates.md.
 ADDRESSES = {"lb-a": "10.0.1.10", "lb-b": "10.0.1.11", "witness": "10.0.1.12"}
 PRIVATE_IPS = ["10.0.1.20", "10.0.1.21"]
 # A short probation saves time, and a long lease tolerates a busy test machine.
