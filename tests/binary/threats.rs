@@ -1,4 +1,4 @@
-//! Tests the rows of "Threat model" in docs/security.md from each actor's position, as far as that
+//! Tests the rows of docs/reference/threat-model.md from each actor's position, as far as that
 //! can be automated. `hostile` covers crafted messages, and `tls` covers certificates.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

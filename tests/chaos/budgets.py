@@ -11,7 +11,7 @@ from .plan import Plan, Step
 # docs/reference/checks.md and docs/reference/configuration.md
 CHECK_INTERVAL, CHECK_TIMEOUT, FALL, RISE, GRACE = 1.0, 0.5, 3, 2, 0.5
 ARBITER_LEASE, CALL_TIMEOUT = 5.0, 5.0
-# docs/addresses.md, "A lost default route"
+# docs/reference/checks.md, "A lost default route"
 LOST_ROUTE = 3.0
 # A comparative check also waits for a later run on the peer, and for its report.
 COMPARISON = 2.0

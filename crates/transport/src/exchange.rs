@@ -163,7 +163,7 @@ impl ExchangeError {
     }
 
     /// The reason that the peer gave for rejecting the request. It is unauthenticated, so it must never grant a vote
-    /// or a membership (docs/security.md).
+    /// or a membership (docs/reference/threat-model.md).
     pub(super) fn rejection(&self) -> Option<Rejection> {
         match self {
             Self::Unauthenticated { body, .. } => parse_rejection(body),
