@@ -10,7 +10,8 @@ from ..expectations import is_single_planned_move, must_lose_nothing, must_stay
 from ..history import REQUEST_INTERVAL, History
 from .finding import Finding
 
-# docs/seamless.md: the connections through a failed tunnel are reset within 4 s. The client probes once per second.
+# docs/reference/bridge.md: the connections through a failed tunnel are reset within 4 s.
+# The client probes once per second.
 RELEASE_SECONDS = 5
 
 
