@@ -123,7 +123,7 @@ def roll_out(nodes: Nodes, name: str, site: str) -> None:
 
 def add_site(nodes: Nodes) -> None:
     challenges, site = blocks("certificates.md", "Without the bridge", "nginx")
-    roll_out(nodes, "challenges", challenges)
+    roll_out(nodes, "challenges", challenges.replace("10.0.2.10", nodes.balancers[1].address))
     for machine in nodes.in_order():
         follow(machine, blocks("certificates.md", "Without the bridge", "sh")[0])
 
@@ -133,7 +133,8 @@ def add_site(nodes: Nodes) -> None:
 
 def patching_recipe() -> tuple[str, str]:
     """The commands that upgrade a load balancer, and those that reboot it."""
-    upgrade, reboot = blocks("changes.md", "Patching and rebooting", "sh")
+    (upgrade,) = blocks("patching.md", "1. Upgrade both machines", "sh")
+    (reboot,) = blocks("patching.md", "2. Reboot one machine at a time", "sh")
     return upgrade, reboot
 
 
