@@ -85,9 +85,11 @@ fn destroy_closed_sockets(addresses: &[IpAddr]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
-    use std::net::{TcpListener, TcpStream};
+    use std::process::Command;
+    use std::time::Duration;
     use std::process::Command;
 
+    use tokio::time::sleep;
     use vipward_test_support::namespace::{ip, isolated};
 
     use super::*;
