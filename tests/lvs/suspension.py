@@ -12,6 +12,7 @@ from pathlib import Path
 
 import guide
 import network
+from full_nat import FirstCommand
 from recipes import Generated, scenario
 from vpc import DIRECTORS, Vpc, fetch
 from waiting import Unmet, demand, wait_until
@@ -24,8 +25,6 @@ PATIENCE_SECONDS = 30
 LOSS_SECONDS = 60
 # Longer than a failed server stays in the kernel's table with `on_down = "remove"`.
 SPIKE_SECONDS = 10
-# Longer than the checks' interval, but too short for `fall` runs.
-RESTART_SECONDS = 1.3
 
 
 class ThreeServers(Generated):
@@ -59,19 +58,19 @@ class Patient(Removing):
         )
 
 
-def unused(director: str) -> set[str]:
+def unused(cluster: Vpc, director: str) -> set[str]:
     """The servers that get no new connections. Starts no process, because it is called often."""
     with network.inside(director):
         table = Path("/proc/thread-self/net/ip_vs").read_text(encoding="ascii").lower()
 
     rows = [line.split() for line in table.splitlines() if line.startswith("  -> ")]
-    used = {address.partition(":")[0] for _, address, _, weight, *_ in rows if weight != "0"}
-    return {name for name in ThreeServers.servers if network.number(network.ADDRESSES[name]) not in used}
+    used = {address for _, address, _, weight, *_ in rows if weight != "0"}
+    return {name for name in cluster.servers if f"{network.number(network.ADDRESSES[name])}:{PORT:04x}" not in used}
 
 
-def wait_unused(*servers: str) -> None:
+def wait_unused(cluster: Vpc, *servers: str) -> None:
     for name in DIRECTORS:
-        wait_until(f"{name} uses all servers except {servers}", lambda n=name: unused(n) == set(servers))
+        wait_until(f"{name} uses all servers except {servers}", lambda n=name: unused(cluster, n) == set(servers))
 
 
 @contextlib.contextmanager
@@ -82,7 +81,7 @@ def watching(cluster: Vpc) -> Iterator[list[set[str]]]:
 
     def watch() -> None:
         while not stop.wait(0.05):
-            if (now := unused(master)) != history[-1]:
+            if (now := unused(cluster, master)) != history[-1]:
                 history.append(now)
 
     watcher = threading.Thread(target=watch)
@@ -141,7 +140,7 @@ def a_silent_server_gets_no_new_clients_and_keeps_its_old_ones(cluster: Vpc) -> 
     with Sessions(cluster) as sessions:
         for target in ("DROP", "REJECT --reject-with tcp-reset"):
             filter_syns("-A", silent, target)
-            wait_unused(silent)
+            wait_unused(cluster, silent)
             answers = collections.Counter(fetch(cluster.clients[0], cluster.vip) for _ in range(SESSIONS))
             demand(set(answers) == set(others), f"new clients got {dict(answers)}")
             sessions.require_alive()
@@ -151,7 +150,7 @@ def a_silent_server_gets_no_new_clients_and_keeps_its_old_ones(cluster: Vpc) -> 
             demand(not master.status()["alarms"], f"a suspension raised an alarm:\n{status}")
 
             filter_syns("-D", silent, target)
-            wait_unused()
+            wait_unused(cluster)
             sessions.require_alive()
     cluster.wait_served(cluster.servers)
 
@@ -160,13 +159,13 @@ def only_the_first_silent_server_is_suspended(cluster: Vpc) -> None:
     with Sessions(cluster) as sessions, watching(cluster) as history:
         for name in reversed(cluster.servers):
             filter_syns("-A", name)
-            wait_unused(cluster.servers[-1])
+            wait_unused(cluster, cluster.servers[-1])
         sessions.keep_busy(3)
         demand(history == [set(), {cluster.servers[-1]}], f"the unused servers were {history}")
 
     for name in cluster.servers:
         filter_syns("-D", name)
-    wait_unused()
+    wait_unused(cluster)
 
 
 def connections_survive_a_switchover_during_a_suspension(cluster: Vpc) -> None:
@@ -174,14 +173,14 @@ def connections_survive_a_switchover_during_a_suspension(cluster: Vpc) -> None:
     silent, successor = cluster.servers[0], cluster.standby()
     with Sessions(cluster) as sessions:
         filter_syns("-A", silent)
-        wait_unused(silent)
+        wait_unused(cluster, silent)
         sessions.keep_busy(2)
         cluster.operate(cluster.master(), "switchover", "web")
         wait_until(f"{successor} is master", lambda: cluster.master() == successor)
         sessions.require_alive()
 
     filter_syns("-D", silent)
-    wait_unused()
+    wait_unused(cluster)
 
 
 def packet_loss_cuts_no_connection(cluster: Vpc) -> None:
@@ -200,7 +199,7 @@ def packet_loss_cuts_no_connection(cluster: Vpc) -> None:
             sessions.keep_busy(1)
         set_loss("-D")
 
-        wait_unused()
+        wait_unused(cluster)
         sessions.require_alive()
     demand(max(map(len, history)) == 1, f"the unused servers were {history}")
     print(f"         {sum(map(bool, history))} suspensions")
@@ -223,7 +222,7 @@ def a_spike_cuts_no_connection(cluster: Vpc) -> None:
         network.set_sysctls(name, core__somaxconn=16)
         cluster.stop_server(name)
         cluster.start_server(name)
-        wait_unused()
+        wait_unused(cluster)
 
     with Sessions(cluster) as sessions, watching(cluster) as history:
         with contextlib.ExitStack() as spike:
@@ -232,10 +231,11 @@ def a_spike_cuts_no_connection(cluster: Vpc) -> None:
                 spike.callback(cluster.nginx[name].send_signal, signal.SIGCONT)
                 fill_accept_queue(spike, name)
             time.sleep(SPIKE_SECONDS)
-            demand(master.status()["lvs"]["services"][0]["too_few"], "the spike has not taken all servers down")
+            services = master.status()["lvs"]["services"]
+            demand(any(service["too_few"] for service in services), "the spike has not taken all servers down")
 
         sessions.keep_busy(SPIKE_SECONDS)
-        wait_unused()
+        wait_unused(cluster)
         sessions.require_alive()
     demand(len(history[1]) == 1 and max(map(len, history)) < len(cluster.servers), f"the unused servers were {history}")
     cluster.require_no_election(1, term)
@@ -244,16 +244,15 @@ def a_spike_cuts_no_connection(cluster: Vpc) -> None:
 def a_rolling_deployment_cuts_no_connection(cluster: Vpc) -> None:
     """Nothing is drained. Each server refuses connections for a moment, while its previous process keeps the established ones."""
     refusal = "REJECT --reject-with tcp-reset"
-    with Sessions(cluster) as sessions, watching(cluster) as history:
+    with Sessions(cluster) as sessions:
         for name in cluster.servers:
             filter_syns("-A", name, refusal)
-            time.sleep(RESTART_SECONDS)
-            filter_syns("-D", name, refusal)
-            sessions.keep_busy(1)
+            wait_unused(cluster, name)
+            sessions.require_alive()
 
-        wait_unused()
-        sessions.require_alive()
-    demand(set().union(*history) == set(cluster.servers), f"the unused servers were {history}")
+            filter_syns("-D", name, refusal)
+            wait_unused(cluster)
+            sessions.require_alive()
 
 
 TESTS = {
@@ -271,5 +270,10 @@ TESTS = {
     ),
     "suspension: they also cut none if failed servers are removed": scenario(
         Removing, a_rolling_deployment_cuts_no_connection, packet_loss_cuts_no_connection, a_spike_cuts_no_connection
+    ),
+}
+NFTABLES_TESTS = {
+    "suspension: with full NAT, a rolling deployment and a spike cut no connection": scenario(
+        FirstCommand, a_rolling_deployment_cuts_no_connection, a_spike_cuts_no_connection
     ),
 }

@@ -192,7 +192,7 @@ readonly ci_sensitive_site=haproxy+connection-limit
 readonly ci_supplied_checks=nginx+stopped
 readonly ci_diversion=refused
 readonly ci_lvs_nftables="first command serves"
-readonly ci_lvs=("director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes" "non-local address" "loop waits")
+readonly ci_lvs=("director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes" "non-local address" "loop waits" "silent server")
 
 # --- the parts ------------------------------------------------------------------------------
 
