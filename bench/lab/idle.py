@@ -35,7 +35,8 @@ CONNECTIONS = 50_000
 PROCESSES = 8  # Of nginx and of the client, so that each needs fewer than OPEN_FILES.
 OPEN_FILES = 8192
 FIRST_PORT = 10_000
-SETTLE_SECONDS = 6  # Outlasts the propagation delay of the first claim.
+SETTLE_SECONDS = 6
+QUICK_SECONDS = 30  # For this long after an election, the nodes request the site more often, and are not idle.
 MAX_RESIDENT_MIB = 32
 MAX_CPU_RATIO = 0.8
 
@@ -136,6 +137,7 @@ def measure(lab: Lab, seconds: int) -> Iterator[Usage]:
         host: keepalived.start_beside(host, peer, priority, clusters.HEARTBEAT_MS / 1000)
         for host, peer, priority in ((master, standby, 200), (standby, master, 100))
     }
+    time.sleep(QUICK_SECONDS)
     yield from observe(master, standby, keepalived_on, seconds)
 
     ports = list(range(FIRST_PORT, FIRST_PORT + CONNECTIONS))
@@ -182,7 +184,7 @@ def lab_with(world: World, settings: Settings, directory: Path) -> Iterator[Lab]
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench/run --idle", description=__doc__)
-    parser.add_argument("--seconds", type=int, default=30, help="the duration of each measurement")
+    parser.add_argument("--seconds", type=int, default=60, help="the duration of each measurement")
     parser.add_argument("--witness", action="store_true", help="use a witness instead of the S3 arbiter")
     arguments = parser.parse_args()
     if arguments.seconds < 1:

@@ -11,14 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
 use vipward_config::{Address, Config};
 use vipward_core::{GroupId, NodeId, RoleName, Status, Term};
 use vipward_sys::sock_diag::SockDiag;
 
 use super::local_addresses;
 use crate::nftables::conntrack;
+
+/// Listing the kernel's connections takes CPU time, which the claims need first.
+const CLAIM_HEAD_START: Duration = Duration::from_millis(250);
 
 /// Forgets each group's closed connections once in every term that this node wins. `status` returns the core's current
 /// status, and `elected` is notified after each election.
@@ -31,6 +36,7 @@ pub async fn forget_closed_connections<F: Future<Output = Option<Status>>>(
     let mut forgotten_in: BTreeMap<GroupId, Term> = BTreeMap::new();
     loop {
         elected.notified().await;
+        sleep(CLAIM_HEAD_START).await;
         let Some(status) = status().await else { continue };
 
         let mut addresses = Vec::new();
@@ -86,10 +92,8 @@ fn destroy_closed_sockets(addresses: &[IpAddr]) -> io::Result<()> {
 mod tests {
     use std::io::Read as _;
     use std::process::Command;
-    use std::time::Duration;
     use std::process::Command;
 
-    use tokio::time::sleep;
     use vipward_test_support::namespace::{ip, isolated};
 
     use super::*;
