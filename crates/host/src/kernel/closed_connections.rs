@@ -91,7 +91,7 @@ fn destroy_closed_sockets(addresses: &[IpAddr]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
-    use std::process::Command;
+    use std::net::{TcpListener, TcpStream};
     use std::process::Command;
 
     use vipward_test_support::namespace::{ip, isolated};
