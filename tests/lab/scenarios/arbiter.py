@@ -101,6 +101,7 @@ def cut_and_then_dead(lab):
     master, standby = lab.start()
     standby.cut_from(master)
     wait_until(f"{master} has the vote", lambda: vote(master) == master.name)
+    wait_until("its lease has grown", lambda: master.group()["arbiter"]["lease_left_ms"] > 800 * LEASE_SECONDS)
     # when the master's host dies, which the standby cannot see,
     dead = now()
     master.die()

@@ -197,7 +197,7 @@ impl Gauges {
             lvs_server_up: OnceLock::new(),
             lvs_servers: gauge(
                 "vipward_lvs_servers",
-                "Real servers in LVS, by service and state: up, drained (weight 0) or down (failing vipward's health checks).",
+                "Real servers in LVS, by service and state: up, drained (weight 0, which includes suspended servers) or down (failing vipward's health checks).",
             ),
             lvs_synced: meter
                 .f64_gauge("vipward_lvs_synced_ratio")

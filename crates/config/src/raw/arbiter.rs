@@ -18,8 +18,8 @@ pub(crate) struct RawArbiter {
     /// The DynamoDB table, in the nodes' region. Its partition key must be named `id` and have the type String.
     #[schemars(length(min = 3, max = 255))]
     pub table: Option<String>,
-    /// How long a node keeps the arbiter's vote without renewing it. If the master fails while it has that vote,
-    /// failover is delayed by up to this time.
+    /// The longest time for which a node keeps the arbiter's vote without renewing it. If the master fails while it has
+    /// that vote, failover is delayed by up to this time.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1min"))]
     pub lease: HumanDuration,
     /// A prefix for object or item keys, such as `vipward/`.

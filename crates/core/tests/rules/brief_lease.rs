@@ -84,6 +84,38 @@ fn lease_doubles_up_to_the_configured_one_while_the_peer_is_silent() {
 }
 
 #[test]
+fn lease_stays_brief_while_only_every_second_heartbeat_is_lost() {
+    let mut leases = Vec::new();
+    for phase in (0..200).step_by(20) {
+        let mut net = measured_pair();
+        net.run(millis(phase));
+        for _ in 0..8 {
+            net.cut(A, B);
+            net.run(millis(200));
+            net.heal();
+            net.run(millis(200));
+        }
+        leases.extend(written_leases(&net));
+    }
+    assert!(leases.len() > 20 && leases.iter().all(|lease| *lease == 1_500), "{leases:?}");
+}
+
+#[test]
+fn master_whose_standby_has_stopped_survives_a_slow_write() {
+    let endings: [fn(&mut Net, NodeId); 2] = [Net::stop, Net::kill];
+    for end in endings {
+        let mut net = measured_pair();
+        end(&mut net, B);
+        net.run(millis(450));
+
+        slow_down(&mut net, 1_950);
+        net.run(H * 10);
+        assert_eq!(net.masters(), [A]);
+        assert!(net.role_changes().iter().all(|(node, ..)| *node == B), "{:?}", net.role_changes());
+    }
+}
+
+#[test]
 fn next_disturbance_after_a_release_takes_a_brief_lease_again() {
     let mut net = measured_pair();
     net.cut(A, B);

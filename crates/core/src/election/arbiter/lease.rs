@@ -26,10 +26,16 @@ impl Record {
         let own = self.content().filter(|_| self.is_mine(shared));
         let written = own.map_or(Duration::ZERO, |record| record.lease);
 
-        let is_peer_silent = self.answering_since.is_none();
+        let is_peer_silent = !self.has_peer_answered_since_write(shared);
         let grown = if is_peer_silent { written * 2 } else { written };
         let held = written;
         grown.max(first_lease(shared)).min(shared.arbiter_lease()).max(held)
+    }
+
+    fn has_peer_answered_since_write(&self, shared: &Shared) -> bool {
+        let written_at = self.known.as_ref().map(|known| known.since);
+        let has_answered = |node| shared.peer(node).is_some_and(|it| it.answered_to >= written_at);
+        shared.config.peers().any(has_answered)
     }
 
     /// The lease from which renewals and reads are timed: the one in a held record, within the configured limits.
@@ -46,10 +52,18 @@ impl Record {
     }
 }
 
-/// The shortest lease that the storage is known to be fast enough for.
+/// The shortest lease that the storage is known to be fast enough for. It tolerates fewer storage faults than a full
+/// one, so it is used only while a peer may be waiting for it to expire.
 #[fault(FirstLeaseIsFull = shared.arbiter_lease())]
 #[fault(SlowStorageGetsBriefLease: for_storage = Duration::ZERO)]
+#[fault(LoneMasterGetsBriefLease: is_alone = false)]
 fn first_lease(shared: &Shared) -> Duration {
+    let is_alone =
+        shared.config.peers().all(|node| shared.is_peer_stopping(node) || shared.is_down(node));
+    if is_alone {
+        return shared.arbiter_lease();
+    }
+
     let slowest = shared.slowest_arbiter_request();
     let for_storage = slowest.map_or(Duration::MAX, |it| it.saturating_mul(REQUESTS_PER_LEASE));
     BRIEF_LEASE.max(shared.lease()).max(for_storage)
