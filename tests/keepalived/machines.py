@@ -71,6 +71,8 @@ class Machine:
 
     def start_service(self) -> None:
         self.service = self._spawn([f"{SHARED}/{SERVICE}", "infinity"])
+        # A daemon's first check would otherwise race with the service's start.
+        wait_until("the service runs", lambda: self._spawn(["pidof", "-q", SERVICE]).wait() == 0)
 
     def kill_service(self) -> None:
         self.service.kill()
