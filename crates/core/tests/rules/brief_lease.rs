@@ -36,7 +36,7 @@ fn written_leases(net: &Net) -> Vec<u128> {
     leases.collect()
 }
 
-/// Loses heartbeats until the master writes the record, but for less than the standby's election timer.
+/// Drops heartbeats until the master writes the record, which happens before the standby starts an election.
 fn disturb(net: &mut Net) {
     let writes = written_leases(net).len();
     net.cut(A, B);
