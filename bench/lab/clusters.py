@@ -12,7 +12,7 @@ from host import Host
 from lab import Lab  # type: ignore[attr-defined]
 from scenarios import seamless
 from topology import API, BUCKET, METADATA, link_address
-from waiting import wait_until
+from waiting import demand, wait_until
 from world import OWN_SECONDARY, PUBLIC
 
 VIPS = {"Elastic IP": PUBLIC[0], "Secondary IP": "10.0.1.50"}
@@ -60,7 +60,12 @@ def prepare(lab: Lab) -> None:
         host.nginx.start()
 
     for host in lab.balancers:
-        wait_until("nginx starts", host.files.loads)
+        wait_until("the load balancer responds", lambda on=host: responds(on))
+
+
+def responds(host: Host) -> bool:
+    """`init` writes checks only for the listeners that respond while it runs."""
+    return bool(host.shell(f"curl --silent --max-time 1 {SITE_URL}healthz >/dev/null && echo yes || true"))
 
 
 def delay_cloud(lab: Lab, profile: Profile) -> None:
@@ -100,7 +105,9 @@ def run_init(lab: Lab) -> dict[str, Any]:
         options += [f"--probe=http://{elastic_ip}/", *(f"--vip=secondary-ip={address}" for address in secondary_ips)]
 
     first.shell(shlex.join([str(first.binary), "init", *options]))
-    return tomllib.loads((directory / "vipward.toml").read_text(encoding="utf-8"))
+    keys = tomllib.loads((directory / "vipward.toml").read_text(encoding="utf-8"))
+    demand(any(check.get("comparative") for check in keys["checks"]), "`init` has written no comparative check")
+    return keys
 
 
 def adapted(lab: Lab, keys: dict[str, Any]) -> dict[str, Any]:

@@ -56,11 +56,10 @@ def backend(lab: Lab, balancer: str) -> Iterator[None]:
 
 
 def use_haproxy(host: Host) -> None:
-    """HAProxy takes nginx's place and directory. The lab detects the start from that line in the log."""
+    """HAProxy takes nginx's place and directory."""
     host.files.write("conf.d/haproxy.cfg", HAPROXY)
     command = "haproxy -W -f /etc/nginx/conf.d/haproxy.cfg -p /etc/nginx/run/nginx.pid"
-    script = f"echo start worker processes >>/etc/nginx/run/nginx.log; exec {command}"
-    host.nginx = Service(host, "haproxy", ["sh", "-c", script])
+    host.nginx = Service(host, "haproxy", command.split())
 
 
 def deploy_change(lab: Lab) -> None:
