@@ -27,8 +27,8 @@ use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::AddressKind;
+use crate::protocol::call::{Association, CallOutcome};
 use crate::protocol::event::{Event, EventKind, OwnershipName};
-use crate::protocol::input::{Association, CallOutcome};
 use crate::protocol::message::VipSet;
 use crate::protocol::output::Operation;
 use crate::protocol::types::{

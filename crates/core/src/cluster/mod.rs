@@ -29,4 +29,5 @@ pub(crate) mod rate_limit;
 pub(crate) mod rejoin;
 pub(crate) mod runs;
 pub(crate) mod shared;
+pub(crate) mod state_file;
 pub(crate) mod vip_paths;

@@ -10,9 +10,10 @@ use vipward_faults::fault;
 use crate::addresses::authority::{Authority, LeaseState};
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
+use crate::protocol::call::CallOutcome;
 use crate::protocol::config::OnIsolation;
 use crate::protocol::event::CheckState;
-use crate::protocol::input::{CallOutcome, KernelState};
+use crate::protocol::input::KernelState;
 use crate::protocol::output::Presence;
 use crate::protocol::types::{AddressId, CallId, Timestamp};
 

@@ -1,7 +1,8 @@
 //! Learns the reference configuration and the election terms from the storage arbiter's records.
 
 use super::Node;
-use crate::cluster::shared::{Cx, RESERVED_TERMS};
+use crate::cluster::shared::Cx;
+use crate::cluster::state_file::RESERVED_TERMS;
 use crate::protocol::arbiter::ArbiterOutcome;
 use crate::protocol::output::Output;
 use crate::protocol::types::{CallId, Term, Timestamp};

@@ -5,6 +5,7 @@ pub(crate) mod address_kind;
 pub(crate) mod alarm;
 pub(crate) mod arbiter;
 pub(crate) mod assignment;
+pub(crate) mod call;
 pub(crate) mod certificate;
 pub(crate) mod check_failure;
 pub(crate) mod clearance;

@@ -23,9 +23,9 @@ use crate::cluster::rate_limit::CallPriority;
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::{AddressKind, Fencing};
 use crate::protocol::alarm::AlarmName;
+use crate::protocol::call::{Association, CallFailure, CallOutcome, CallReply};
 use crate::protocol::config::{ClaimMode, Config};
 use crate::protocol::event::{Event, EventKind};
-use crate::protocol::input::{Association, CallFailure, CallOutcome, CallReply};
 use crate::protocol::output::{CloudCall, Condition, Operation, Output};
 use crate::protocol::types::{AddressId, AssociationId, CallId, Holder, NodeId, Term, Timestamp};
 

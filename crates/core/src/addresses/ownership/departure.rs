@@ -8,7 +8,7 @@ use vipward_faults::fault;
 use super::reconcile::STALE_READ_PERIOD;
 use super::{Address, CONFIRMATION_INTERVAL, Ownership, OwnershipState};
 use crate::cluster::shared::Shared;
-use crate::protocol::input::Association;
+use crate::protocol::call::Association;
 use crate::protocol::types::{AddressId, Holder, Timestamp};
 
 /// The observations which indicate that one VIP has moved to a different machine.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::reconcile::STALE_READ_PERIOD;
 use super::{CONFIRMATION_INTERVAL, Ownership};
-use crate::protocol::input::Association;
+use crate::protocol::call::Association;
 use crate::protocol::types::{AddressId, Elected, Holder, NodeId, Timestamp};
 
 /// The current master's report that it owns every VIP. The cloud need not have confirmed that in this term.

@@ -14,7 +14,7 @@ use crate::addresses::authority::Authority;
 use crate::cluster::rate_limit::CallPriority;
 use crate::cluster::shared::Cx;
 use crate::protocol::address_kind::AddressKind;
-use crate::protocol::input::{CallOutcome, CallReply};
+use crate::protocol::call::{CallOutcome, CallReply};
 use crate::protocol::output::{CloudCall, Operation, Output};
 use crate::protocol::types::{AddressId, CallId, Term, Timestamp};
 

@@ -27,9 +27,9 @@ use crate::addresses::authority::Authority;
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::AddressKind;
 use crate::protocol::alarm::AlarmName;
+use crate::protocol::call::{Association, CallOutcome, CallReply, Observation};
 use crate::protocol::config::Config;
 use crate::protocol::event::{Event, EventKind};
-use crate::protocol::input::{Association, CallOutcome, CallReply, Observation};
 use crate::protocol::types::{
     AddressId, AssociationId, CallId, GroupId, Holder, NodeId, Timestamp,
 };

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::Address;
 use super::reader::Reader;
+use crate::protocol::call::{CallOutcome, CallReply};
 use crate::protocol::config::Config;
-use crate::protocol::input::{CallOutcome, CallReply};
 use crate::protocol::output::{Condition, Operation};
 use crate::protocol::types::{AddressId, AssociationId, GroupId, Holder, NodeId, Timestamp};
 
