@@ -52,6 +52,12 @@ impl Config {
             groups: check.groups.clone(),
         });
 
+        let has_full_nat = self.lvs_of(id).is_some_and(|lvs| lvs.uses(crate::LvsForward::FullNat));
+        let on_stop = match self.on_stop {
+            core::OnStop::Handover if has_full_nat => core::OnStop::HoldForRestart,
+            configured => configured,
+        };
+
         Ok(core::Config {
             me: id,
             nodes: nodes.collect(),
@@ -71,7 +77,7 @@ impl Config {
                 lease: it.lease,
                 location: it.location(&self.cloud),
             }),
-            on_stop: self.on_stop,
+            on_stop,
             hooks: core::ConfiguredHooks {
                 on_fault: !self.hooks.on_fault.is_empty(),
                 on_stop: !self.hooks.on_stop.is_empty(),

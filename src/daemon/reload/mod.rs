@@ -216,6 +216,8 @@ impl Reloader<'_> {
         // The event loop may have stopped already, so send errors are ignored.
         if vipward_sys::systemd::is_shutting_down().await {
             let _ = self.daemon.context.inputs.send(Input::ShutsDown).await;
+        } else if vipward_sys::systemd::is_restarting().await {
+            let _ = self.daemon.context.inputs.send(Input::Restarts).await;
         }
         // An edit just before the stop must not be mistaken for an edit while the daemon was stopped.
         let ((), next_contents) = tokio::join!(

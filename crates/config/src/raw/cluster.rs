@@ -57,7 +57,7 @@ impl Default for RawTiming {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawOnStop {
-    /// Switch over immediately.
+    /// Switch over immediately. With full NAT, `systemctl restart` is handled as with `hold`.
     Handover,
     /// Keep the VIPs for up to `restart_grace`, so that the daemon can restart without a switchover. A system shutdown
     /// still causes a switchover.

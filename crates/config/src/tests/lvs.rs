@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use vipward_core::GroupId;
+use vipward_core::{GroupId, OnStop};
 
 use super::*;
 use crate::{LvsOnDown, LvsProbe, LvsServiceName};
@@ -120,6 +120,16 @@ fn each_error_in_a_service_is_reported_once_at_its_key() {
 fn full_nat_is_refused_for_ipv6() {
     let service = "address = '[2001:db8::50]:80'\nforward = 'full-nat'\nservers = [{ address = '2001:db8::11' }]";
     assert!(bad(&with_service(service)).concat().contains("only IPv4"));
+}
+
+#[test]
+fn a_director_with_full_nat_keeps_its_role_for_a_restart() {
+    for (forward, expected) in [("full-nat", OnStop::HoldForRestart), ("nat", OnStop::Handover)] {
+        let config = good(&with_service(&format!(
+            "address = '10.0.1.50:80'\nforward = '{forward}'\nservers = [{{ address = '10.0.2.11' }}]"
+        )));
+        assert_eq!(config.core(&config.nodes[0].name).unwrap().on_stop, expected);
+    }
 }
 
 #[test]

@@ -162,8 +162,14 @@ impl Group {
 
     /// Whether a stopping master should keep its role: either that is configured, or a switchover would do harm.
     #[fault(RestartRevertsRelease = matches!(shared.config.on_stop, OnStop::Hold))]
+    #[fault(RestartEndsConnections: is_configured = shared.config.on_stop == OnStop::Hold)]
     pub(crate) fn wants_reservation(&self, shared: &Shared) -> bool {
-        shared.config.on_stop == OnStop::Hold
+        let is_configured = match shared.config.on_stop {
+            OnStop::Handover => false,
+            OnStop::Hold => true,
+            OnStop::HoldForRestart => shared.restarts,
+        };
+        is_configured
             || matches!(self.role, Role::Master(_))
                 && self.has_only_worse_successors(shared)
                 && !shared.is_interruption_near()

@@ -312,6 +312,7 @@ impl Node {
             Input::Checks(checks) => self.on_checks(now, checks),
             Input::OwnInterface(id) => self.shared.own_interface = Some(id),
             Input::ShutsDown => self.shared.shuts_down = true,
+            Input::Restarts => self.shared.restarts = true,
             Input::NextContents(contents) => self.shared.next_contents = Some(contents),
             Input::Stop => self.on_stop(now, out),
         }

@@ -317,6 +317,9 @@ pub enum OnStop {
     /// Reserve the master role for this node, so that no other node is elected until `restart_grace` ends
     /// (rule: reserved role).
     Hold,
+    /// Like `Hold` while systemd restarts the daemon, and otherwise like `Handover`. This replaces `Handover` where a
+    /// move ends all connections.
+    HoldForRestart,
 }
 
 /// What a master without quorum does with its addresses (`on_isolation`).

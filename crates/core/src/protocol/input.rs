@@ -348,6 +348,8 @@ pub enum Input {
     Checks(Vec<CheckConfig>),
     /// The machine is shutting down, so stopping the daemon causes a switchover regardless of [`crate::OnStop`].
     ShutsDown,
+    /// Precedes `Stop` if systemd will start the daemon again immediately.
+    Restarts,
     /// Precedes `Stop` if `vipward.toml` has an edit that was not reloaded: the [contents](ConfigScan::contents) that
     /// the next start will find.
     NextContents(Digest),

@@ -124,6 +124,24 @@ fn machine_shutdown_causes_switchover() {
 }
 
 #[test]
+fn full_nat_master_reserves_its_role_only_for_a_restart() {
+    let full_nat_master =
+        || master_of(with(config(A), |config| config.on_stop = OnStop::HoldForRestart));
+    assert_eq!(offer(&full_nat_master().input(Input::Stop)).0, B);
+
+    let mut rig = full_nat_master();
+    rig.input(Input::Restarts);
+    let out = rig.input(Input::Stop);
+    assert_eq!(commands(&out), []);
+    assert_eq!(last_beat(&out).unwrap().groups[0].hold.unwrap().left, GRACE);
+
+    // Any other master switches over for a restart too.
+    let mut rig = master_of(config(A));
+    rig.input(Input::Restarts);
+    assert_eq!(offer(&rig.input(Input::Stop)).0, B);
+}
+
+#[test]
 fn unhealthy_master_resigns_on_stop_instead_of_reserving_its_role() {
     let fatal = CheckConfig {
         name: "nginx".into(),

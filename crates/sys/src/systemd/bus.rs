@@ -1,4 +1,4 @@
-//! Reads systemd's string properties, and receives notice of their changes, over the D-Bus system bus.
+//! Reads systemd's jobs and string properties, and receives notice of changes, over the D-Bus system bus.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,13 +9,14 @@ use tokio::net::UnixStream;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 use zbus::connection::Builder;
-use zbus::{Connection, DBusError as _, MessageStream, OwnedVariant};
+use zbus::{Connection, DBusError as _, MessageStream, OwnedObjectPath, OwnedVariant};
 
 /// The default socket of the system bus (D-Bus specification, "System message bus").
 const SYSTEM_BUS: &str = "/run/dbus/system_bus_socket";
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 pub(super) const MANAGER_OBJECT: &str = "/org/freedesktop/systemd1";
 pub(super) const MANAGER_INTERFACE: &str = "org.freedesktop.systemd1.Manager";
+pub(super) const UNIT_INTERFACE: &str = "org.freedesktop.systemd1.Unit";
 
 /// The socket of the system bus: the default, or the one in `DBUS_SYSTEM_BUS_ADDRESS`.
 #[must_use]
@@ -107,6 +108,20 @@ impl Bus {
             .call_method(Some(SYSTEMD), MANAGER_OBJECT, manager, "Subscribe", &())
             .await?;
         Ok(())
+    }
+
+    /// The type of the job that systemd has for `unit`, such as `restart`.
+    pub(super) async fn job_type(&self, unit: &str) -> Result<Option<String>, BusError> {
+        /// A job's number, unit, type and state, and the objects of the job and the unit.
+        type Job = (u32, String, String, String, OwnedObjectPath, OwnedObjectPath);
+
+        let manager = Some(MANAGER_INTERFACE);
+        let reply = self
+            .connection
+            .call_method(Some(SYSTEMD), MANAGER_OBJECT, manager, "ListJobs", &())
+            .await?;
+        let jobs: Vec<Job> = reply.body().deserialize()?;
+        Ok(jobs.into_iter().find(|(_, name, ..)| name == unit).map(|(_, _, kind, ..)| kind))
     }
 
     /// Reads a string property of one of systemd's objects.

@@ -7,12 +7,14 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::broadcast;
 use tokio::task::{JoinHandle, JoinSet};
-use zbus::{Message, Variant};
+use zbus::{Message, ObjectPath, Variant};
 
-/// systemd's reaction to a request for a property.
+/// systemd's reaction to a request for a property, or to `ListJobs`.
 #[derive(Clone, Copy)]
 pub(super) enum Reply {
     Text(&'static str),
+    /// The unit and the type of each job.
+    Jobs(&'static [(&'static str, &'static str)]),
     /// A D-Bus error name and its text.
     Error(&'static str, &'static str),
     /// Bytes that are not a D-Bus message.
@@ -83,12 +85,19 @@ async fn answer(
         let header = call.header();
         let reply = if header.member().unwrap() == "Hello" {
             Message::method_return(&header).build(&":1.5")
-        } else if header.member().unwrap() != "Get" {
+        } else if !["Get", "ListJobs"].contains(&header.member().unwrap().as_ref()) {
             subscribed |= header.member().unwrap() == "Subscribe";
             Message::method_return(&header).build(&())
         } else {
-            let (_, property): (String, String) = call.body().deserialize().unwrap();
+            let (_, property): (String, String) = call.body().deserialize().unwrap_or_default();
             match systemd(header.path().unwrap(), &property) {
+                Reply::Jobs(jobs) => {
+                    let object = || ObjectPath::try_from("/").unwrap();
+                    let rows = jobs
+                        .iter()
+                        .map(|(unit, kind)| (1u32, *unit, *kind, "running", object(), object()));
+                    Message::method_return(&header).build(&rows.collect::<Vec<_>>())
+                }
                 Reply::Text(text) => Message::method_return(&header).build(&Variant::from(text)),
                 Reply::Error(name, text) => Message::error(&header, name).build(&text),
                 Reply::Garbage(bytes) => return stream.write_all(bytes).await,

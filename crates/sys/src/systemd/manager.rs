@@ -1,15 +1,17 @@
-//! Asks systemd whether the host is shutting down, in which case a stopped daemon will not return soon.
+//! Asks systemd whether a stopping daemon will return soon: it does after a restart, and does not after a shutdown.
 
 use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::bus::{Bus, BusError, MANAGER_INTERFACE, MANAGER_OBJECT, system_bus};
+use super::bus::{Bus, BusError, MANAGER_INTERFACE, MANAGER_OBJECT, UNIT_INTERFACE, system_bus};
 
 /// The property behind `systemctl is-system-running`. It is "stopping" as soon as `shutdown.target` is queued.
 const STATE_PROPERTY: &str = "SystemState";
 const STOPPING: &str = "stopping";
+/// The unit of the process that asks.
+const OWN_UNIT_OBJECT: &str = "/org/freedesktop/systemd1/unit/self";
 /// This directory exists if and only if systemd is the init system (`sd_booted`(3)).
 const RUNTIME_DIRECTORY: &str = "/run/systemd/system";
 /// A working bus responds within milliseconds, even on a busy host.
@@ -25,6 +27,23 @@ pub async fn is_shutting_down() -> bool {
         tracing::info!("the machine is shutting down, or systemd did not report its state");
     }
     stopping
+}
+
+/// Whether systemd is restarting this process's unit; `false` if that is unknown.
+pub async fn is_restarting() -> bool {
+    let restarting = query_restart(&system_bus()).await;
+    if restarting {
+        tracing::info!("systemd is restarting the daemon");
+    }
+    restarting
+}
+
+async fn query_restart(bus: &Path) -> bool {
+    let job_type = async {
+        let bus = Bus::connect(bus).await?;
+        bus.job_type(&bus.property(OWN_UNIT_OBJECT, UNIT_INTERFACE, "Id").await?).await
+    };
+    matches!(timeout(QUERY_TIMEOUT, job_type).await, Ok(Ok(Some(kind))) if kind == "restart")
 }
 
 async fn query_shutdown(bus: &Path, booted: bool) -> bool {
@@ -84,5 +103,24 @@ mod tests {
         let nowhere = Path::new("/nonexistent/bus");
         assert!(query_shutdown(nowhere, true).await);
         assert!(!query_shutdown(nowhere, false).await);
+    }
+
+    #[tokio::test]
+    async fn only_a_restart_job_of_the_own_unit_is_a_restart() {
+        for (jobs, expected) in [
+            (Reply::Jobs(&[("nginx.service", "stop"), ("vipward.service", "restart")]), true),
+            (Reply::Jobs(&[("nginx.service", "restart"), ("vipward.service", "stop")]), false),
+            (Reply::Jobs(&[]), false),
+            (Reply::Silence, false),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("bus");
+            let bus = fake_bus::serve(&path, move |_, name| match name {
+                "Id" => Reply::Text("vipward.service"),
+                _ => jobs,
+            });
+            assert_eq!(query_restart(&path).await, expected);
+            bus.abort();
+        }
     }
 }

@@ -7,5 +7,5 @@ mod manager;
 mod unit;
 
 pub use bus::{BusError, system_bus};
-pub use manager::is_shutting_down;
+pub use manager::{is_restarting, is_shutting_down};
 pub use unit::{UnitCheck, UnitError};

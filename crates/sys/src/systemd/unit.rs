@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use super::bus::{Bus, BusError};
-
-const UNIT: &str = "org.freedesktop.systemd1.Unit";
+use super::bus::{Bus, BusError, UNIT_INTERFACE};
 
 /// Why a unit does not count as active.
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +75,7 @@ impl UnitCheck {
                 tracing::warn!(%error, "cannot subscribe to systemd's signals; the unit is only polled");
             }
 
-            let reply = bus.property(&self.object, UNIT, name).await;
+            let reply = bus.property(&self.object, UNIT_INTERFACE, name).await;
             if matches!(reply, Ok(_) | Err(BusError::Refused { .. })) {
                 self.bus = Some(bus);
             }
