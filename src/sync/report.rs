@@ -78,7 +78,7 @@ impl Report {
             (true, true) => (
                 Outcome::Synced,
                 format!(
-                    "{node} now matches {from}; `sudo vipward wait` returns when {node} is ready"
+                    "{node} now matches {from} in the compared files; `sudo vipward wait` returns when {node} is ready"
                 ),
             ),
             (false, applied) => {
