@@ -85,7 +85,7 @@ async fn answer(
         let header = call.header();
         let reply = if header.member().unwrap() == "Hello" {
             Message::method_return(&header).build(&":1.5")
-        } else if !["Get", "ListJobs"].contains(&header.member().unwrap().as_ref()) {
+        } else if !["Get", "ListJobs"].contains(&header.member().unwrap().as_str()) {
             subscribed |= header.member().unwrap() == "Subscribe";
             Message::method_return(&header).build(&())
         } else {
