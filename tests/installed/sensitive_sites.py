@@ -100,6 +100,8 @@ class Site(CloudSite):
             self.balancers[0].shell("systemctl restart vipward; vipward wait --timeout 60s")
             self.require_clearance()
 
+        log = self.balancers[0].shell("journalctl --unit vipward --output cat")
+        require("systemd is restarting the daemon" in log, "the daemon has not told the restart from a stop")
         self.require_no_move()
         self.require_ok()
         require(self.pages() == pages, f"somebody was paged: {self.pages()}")

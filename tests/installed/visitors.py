@@ -25,8 +25,10 @@ class Visit:
 
 
 @contextlib.contextmanager
-def visiting(vip: str, count: int, path: str = "/", pause: float = 0.2) -> Iterator[list[Visit]]:
-    """Each visitor sends one request after another on a keep-alive connection."""
+def visiting(
+    vip: str, count: int, path: str = "/", pause: float = 0.2, *, keep_alive: bool = True
+) -> Iterator[list[Visit]]:
+    """Each visitor sends one request after another, on a keep-alive connection or on a new one each time."""
     visits: list[Visit] = []
     stopped = threading.Event()
 
@@ -35,6 +37,8 @@ def visiting(vip: str, count: int, path: str = "/", pause: float = 0.2) -> Itera
             while not stopped.wait(pause * random.uniform(0.5, 1.5)):
                 began, is_served = time.monotonic(), request(connection, path)
                 visits.append(Visit(time.monotonic() - began, is_served))
+                if not keep_alive:
+                    connection.close()
 
     for _ in range(count):
         threading.Thread(target=visit, daemon=True).start()

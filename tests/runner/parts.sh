@@ -581,15 +581,24 @@ part_core-operators() { VIPWARD_DEPTH=4 count cargo_test --test rules operator_a
 
 part_unit-noise() { VIPWARD_WEEKS=52 count cargo_test --lib weeks_of_noise; }
 
+# Builds the previous release unless VIPWARD_PREVIOUS names its binary, and passes it to the suites.
+build_previous_release() {
+    VIPWARD_PREVIOUS=${VIPWARD_PREVIOUS:-$(tests/runner/previous-release)} && export VIPWARD_PREVIOUS && return 0
+    check "building the previous release" false
+    return 1
+}
+
 part_lab-upgrade() {
     prepared tests/lab/run || return 0
     ! among lab-durations "${parts[@]}" || build_shipped_program
-    if VIPWARD_PREVIOUS=${VIPWARD_PREVIOUS:-$(tests/runner/previous-release)}; then
-        export VIPWARD_PREVIOUS
-        suite tests/lab/run "from the previous release" --directory "$logs/lab-upgrade"
-    else
-        check "building the previous release" false
-    fi
+    build_previous_release || return 0
+    suite tests/lab/run "from the previous release" --directory "$logs/lab-upgrade"
+}
+
+part_installed-upgrade() {
+    prepared package/test && build_previous_release || return 0
+    build_program
+    count tests/installed/upgrade.py
 }
 
 # --- the searches for new faults, which run only if they are named --------------------------
