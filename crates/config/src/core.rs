@@ -53,10 +53,8 @@ impl Config {
         });
 
         let has_full_nat = self.lvs_of(id).is_some_and(|lvs| lvs.uses(crate::LvsForward::FullNat));
-        let on_stop = match self.on_stop {
-            core::OnStop::Handover if has_full_nat => core::OnStop::HoldForRestart,
-            configured => configured,
-        };
+        let is_move_harmful = has_full_nat && self.on_stop == core::OnStop::Handover;
+        let on_stop = if is_move_harmful { core::OnStop::HoldForRestart } else { self.on_stop };
 
         Ok(core::Config {
             me: id,
