@@ -255,6 +255,14 @@ impl AddressKind {
         matches!(self, Self::Command { .. })
     }
 
+    /// Whether the EC2 API moves the address.
+    pub(crate) fn is_ec2(self) -> bool {
+        match self {
+            Self::ElasticIp | Self::SecondaryIp | Self::SecondaryIpv6 | Self::Route { .. } => true,
+            Self::Command { .. } | Self::Declared { .. } | Self::Announced => false,
+        }
+    }
+
     /// Whether the address is a route. The ID of a route's target serves as its association ID.
     pub(crate) fn is_route(self) -> bool {
         self.rank() == Self::Route { in_kernel: false }.rank()

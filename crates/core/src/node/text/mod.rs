@@ -12,6 +12,7 @@ pub(super) mod drill;
 mod explain;
 mod failed_moves;
 mod ineligibility;
+mod installation;
 mod obstacles;
 mod one_way;
 pub(super) mod reload;

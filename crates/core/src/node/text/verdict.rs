@@ -95,6 +95,10 @@ impl Node {
         able: &[StandbyReadiness],
         now: Timestamp,
     ) -> Advice {
+        if self.may_await_preparation(group, finding) {
+            return self.preparation_advice(now);
+        }
+
         let mut advice = Advice::default();
         match finding {
             Finding::Down(outage) => self.on_outage(group, outage, able, &mut advice),
