@@ -10,8 +10,8 @@ use super::files::{self, NewFile};
 use super::token::Token;
 use super::tracking_table;
 use super::{Failure, access, certbot, instance_ids, restart, site, system};
+use crate::cli::block_on;
 use crate::cli::prerequisites::{POLICY_FILE, SCRIPT_FILE};
-use crate::cli::{block_on, print};
 use crate::daemon::{self, NodeIdentity};
 use crate::site::service_unit::{ReadAccess, SERVICE_USER};
 
@@ -33,7 +33,7 @@ pub(super) struct Installation {
     pub(super) node: Option<NodeIdentity>,
     /// The paths of the new files.
     pub(super) files: Vec<String>,
-    /// Where the configuration does not fit this node.
+    /// The configuration's own warnings, and where it does not fit this node.
     pub(super) warnings: Vec<String>,
     /// The next step for certbot, if it runs on this node.
     pub(super) certbot_step: Option<String>,
@@ -105,9 +105,7 @@ impl Target {
         aws_files: Vec<(&str, String)>,
     ) -> Result<Installation, Failure> {
         let config = validate(token).map_err(Failure::Usage)?;
-        for warning in &config.warnings {
-            print::err(format_args!("warning: {}", describe(warning)));
-        }
+        let mut warnings: Vec<String> = config.warnings.iter().map(describe).collect();
 
         let (node, owner) = match self {
             Self::Node { service_user } => (Some(self.identify(&config)?), Some(*service_user)),
@@ -131,7 +129,7 @@ impl Target {
         let system_files = system_files.map(|(path, contents)| (path.to_owned(), contents));
         for (path, contents) in system_files.chain(access.drop_in()) {
             if path == Path::new(super::pull_drop_in::PATH) {
-                print::err(super::pull_drop_in::WARNING);
+                warnings.push(super::pull_drop_in::WARNING.to_owned());
             }
             let path = match self {
                 Self::Node { .. } => path,
@@ -142,6 +140,7 @@ impl Target {
         let table_size = node.as_ref().and_then(|node| tracking_table::settings(&config, node.me));
         new.extend(table_size.map(|text| NewFile::public(tracking_table::PATH.into(), text)));
         new.extend(examination.ordering);
+        warnings.extend(examination.warnings);
         let certbot =
             node.as_ref().map(|node| certbot::examine(&config, node.me)).unwrap_or_default();
         new.extend(certbot.hooks);
@@ -153,7 +152,7 @@ impl Target {
         let created = files::create_all(&new).map_err(Failure::Failed)?;
         Ok(Installation {
             node,
-            warnings: examination.warnings,
+            warnings,
             certbot_step: certbot.step,
             files: created.iter().map(|it| it.path.display().to_string()).collect(),
         })

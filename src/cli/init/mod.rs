@@ -22,6 +22,7 @@ mod plan;
 mod preflight;
 mod pull_drop_in;
 mod questions;
+mod report;
 mod restart;
 mod service;
 mod site;
@@ -40,15 +41,16 @@ use vipward_transport::Keys;
 
 use self::host::HostFacts;
 use self::install::{CONFIG_FILE, Installation, KEY_FILE, SYSTEM_DIRECTORY, Target};
-use self::next_steps::Guidance;
 use self::options::ClusterArgs;
 use self::plan::Plan;
+use self::report::Report;
 use self::service::Service;
 use self::token::Token;
 use super::prerequisites::script::SiteFacts;
 use super::prerequisites::site_ports::Listeners;
 use super::prerequisites::{POLICY_FILE, Prerequisites, SCRIPT_FILE, policy};
 use super::{Exit, block_on, print};
+use crate::daemon::NodeIdentity;
 use crate::site::fit;
 
 #[derive(Debug, clap::Args)]
@@ -154,9 +156,16 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     steps.extend(dns::step(&config));
     steps.push(next_steps::join(&plan, name, dir.as_deref(), token.is_some()));
 
-    let recommendation = next_steps::recommendation(&plan).map(str::to_owned);
-    let guidance = Guidance { token, summary: plan.service.summary, recommendation, steps };
-    finish(&installation, &host, guidance, start, json)
+    let report = Report {
+        token,
+        firewall: Some(next_steps::firewall(&plan, &prerequisites)),
+        recommendation: next_steps::recommendation(&plan).map(str::to_owned),
+        summary: plan.service.summary,
+        steps,
+        ..Report::default()
+    };
+    // The first node starts before the IAM policy is applied, so its preflight is expected to fail.
+    finish(installation, &host, report, start, json, |_| Vec::new())
 }
 
 /// Takes the missing options from this machine, and from the dialogue if there is a terminal.
@@ -191,53 +200,57 @@ fn join(InitArgs { start, dir, json, .. }: InitArgs) -> Result<Exit, Failure> {
     let installation = target.install(&token, Vec::new())?;
 
     let config = install::validate(&token).map_err(Failure::Usage)?;
-    let guidance = Guidance { steps: Vec::from_iter(dns::step(&config)), ..Guidance::default() };
-    let exit =
-        finish(&installation, &HostFacts::read(target.is_node(), false), guidance, start, json)?;
-
-    // The first node omits this, because it starts before the IAM policy is applied.
-    for warning in installation.node.iter().filter(|_| start).flat_map(preflight::warnings) {
-        print::err(format_args!("warning: {warning}"));
-    }
-    Ok(exit)
+    let report = Report { steps: Vec::from_iter(dns::step(&config)), ..Report::default() };
+    let host = HostFacts::read(target.is_node(), false);
+    finish(installation, &host, report, start, json, preflight::warnings)
 }
 
-/// Starts the service if requested, and ends with the next steps, which remain valid if it fails to start.
+/// Starts the service if requested, and prints the report, whose steps remain valid if the service fails to start.
+/// `examine_daemon` returns the warnings of the started service.
 fn finish(
-    Installation { node, files, warnings, certbot_step }: &Installation,
+    Installation { node, files, warnings, certbot_step }: Installation,
     host: &HostFacts,
-    mut guidance: Guidance,
+    report: Report,
     start: bool,
     json: bool,
+    examine_daemon: fn(&NodeIdentity) -> Vec<String>,
 ) -> Result<Exit, Failure> {
-    let node = node.as_ref();
-    let commands =
-        node.map(|node| system::start_commands(&node.config, node.me, !files.is_empty()));
-    let commands = commands.unwrap_or_default();
-    guidance.steps.extend(node.map(|node| next_steps::on_this_node(&node.name, &commands, start)));
-    guidance.steps.extend(certbot_step.clone());
-
-    if !json {
-        // If stdout fails, so does the printing of the steps.
-        let _ = print::out(guidance.introduction(files));
+    let mut report = Report { files, warnings, ..report };
+    let mut commands = Vec::new();
+    if let Some(node) = &node {
+        commands = system::start_commands(&node.config, node.me, !report.files.is_empty());
+        report.steps.push(next_steps::on_this_node(&node.name, &commands, start));
+        report.warnings.extend(host.warnings(node));
     }
-    let mut warnings = warnings.clone();
-    warnings.extend(node.iter().flat_map(|node| host.warnings(node)));
-    for warning in &warnings {
+    report.steps.extend(certbot_step);
+
+    // If stdout fails, so does the printing of the steps.
+    if let Some(reference) = report.reference().filter(|_| !json) {
+        let _ = print::out(format_args!("{reference}\n"));
+    }
+
+    // The commands' own output must not come between the parts of the last screen.
+    let started = if start { system::run(&commands) } else { Ok(()) };
+    if start && started.is_ok() {
+        report.warnings.extend(node.iter().flat_map(examine_daemon));
+    }
+
+    if let Some(findings) = report.findings().filter(|_| !json) {
+        let _ = print::prose(findings);
+    }
+    for warning in &report.warnings {
         print::err(format_args!("warning: {warning}"));
     }
 
-    let started = if start { system::run(&commands) } else { Ok(()) };
     if !json {
-        let printed = print::out(guidance.conclusion(!warnings.is_empty()));
+        let printed = report.next_steps().map_or(Exit::Done, print::out);
         return started.map(|()| printed);
     }
 
     started?;
-    let name = node.map(|node| &node.name);
-    let steps: Vec<_> = guidance.steps.iter().chain(&guidance.recommendation).collect();
+    let (name, steps) = (node.map(|node| node.name), report.complete_steps());
     Ok(print::json(
-        &serde_json::json!({ "ok": true, "node": name, "files": files, "next_steps": steps }),
+        &serde_json::json!({ "ok": true, "node": name, "files": report.files, "next_steps": steps }),
     ))
 }
 

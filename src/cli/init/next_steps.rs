@@ -5,68 +5,30 @@ use std::path::Path;
 use vipward_sys::quoting::shell_word;
 
 use super::plan::Plan;
+use super::report::Firewall;
 use super::system;
 use super::values::Balancer;
 use crate::cli::prerequisites::Prerequisites;
-use crate::cli::wrap;
 
-const SCREEN_WIDTH: usize = 80;
-
-/// What `init` reports to the operator.
-#[derive(Default)]
-pub(super) struct Guidance {
-    /// The join token, if it is displayed.
-    pub(super) token: Option<String>,
-    /// What discovery has found.
-    pub(super) summary: Option<String>,
-    pub(super) recommendation: Option<String>,
-    /// What the operator must do, in order.
-    pub(super) steps: Vec<String>,
-}
-
-impl Guidance {
-    /// Everything except the steps. The token fills a screen, so only what requires a decision follows it.
-    pub(super) fn introduction(&self, files: &[String]) -> String {
-        let written: Vec<_> = files.iter().map(|path| format!("Wrote {path}")).collect();
-        let paragraphs = [
-            self.summary.clone(),
-            Some(written.join("\n")),
-            self.token.clone(),
-            self.recommendation.clone(),
-        ];
-        paragraphs.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
-    }
-
-    /// The numbered steps, without blank lines, so that they fit on the last screen.
-    pub(super) fn conclusion(&self, has_warnings: bool) -> String {
-        if self.steps.is_empty() {
-            return String::new();
-        }
-
-        let heading = if has_warnings {
-            "Next steps (first read the warnings above):"
-        } else {
-            "Next steps:"
-        };
-        let mut lines = Vec::new();
-        for (number, step) in (1..).zip(&self.steps) {
-            // The lines after the first can be commands, which must stay whole.
-            let mut step = step.lines();
-            let sentence = format!("{number}. {}", step.next().unwrap_or_default());
-            lines.extend(wrap::fit(&sentence, SCREEN_WIDTH, 0));
-            lines.extend(step.map(str::to_owned));
-        }
-        format!("\n{heading}\n{}", lines.join("\n"))
+/// The step names the ports between the nodes, because a site that is already serving lacks only those.
+pub(super) fn firewall(plan: &Plan, prerequisites: &Prerequisites<'_>) -> Firewall {
+    let ports = prerequisites.peer_ports().join(" and ");
+    let firewalls = if plan.is_ec2() { "host firewalls" } else { "your firewalls" };
+    Firewall {
+        rules: prerequisites.firewall_step(&plan.service.ports),
+        step: format!(
+            "Allow {ports} between the nodes in {firewalls}, and check the other traffic that is listed above."
+        ),
     }
 }
 
-/// The preparations outside vipward.
+/// The other preparations outside vipward.
 pub(super) fn preparations(
     plan: &Plan,
     prerequisites: &Prerequisites<'_>,
     script_file: &Path,
 ) -> Vec<String> {
-    let mut steps = prerequisites.steps(&plan.service.ports, script_file);
+    let mut steps = prerequisites.cloud_steps(script_file);
     if plan.balancer == Balancer::Lvs && !plan.is_ec2() {
         steps.push(
             "Make the VIP the real servers' default gateway, because LVS uses NAT (docs/lvs.md, NAT)."
@@ -101,9 +63,7 @@ pub(super) fn join(
     let (others, command) = (others.join(", "), "sudo vipward init --join --start");
 
     if is_token_displayed {
-        return format!(
-            "On {others}, run this and paste the join token above. It contains the cluster key, so keep it secret:\n  {command}"
-        );
+        return format!("On {others}, run this and paste the join token from above:\n  {command}");
     }
 
     let source = match directory {
@@ -112,9 +72,7 @@ pub(super) fn join(
             format!("vipward init --print-token --dir {}", shell_word(&directory.to_string_lossy()))
         }
     };
-    format!(
-        "On {others}, run:\n  {command}\n  That command reads the output of `{source}` from stdin."
-    )
+    format!("On {others}, run this with the output of `{source}` on stdin:\n  {command}")
 }
 
 /// The remaining commands on the node `me`.

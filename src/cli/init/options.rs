@@ -132,6 +132,13 @@ impl ClusterArgs {
         }
     }
 
+    /// The main port, if `init` will examine the load balancer on this machine, and thereby find all of its ports.
+    pub(super) fn discovered_port(&self, host: &HostFacts) -> Option<u16> {
+        let is_load_balancer = self.nodes.iter().any(|node| host.is_this_machine(&node.host));
+        let is_running = self.balancer.is_none() || self.balancer == host.balancer;
+        host.port.filter(|_| is_load_balancer && is_running)
+    }
+
     pub(super) fn lacks_real_servers(&self) -> bool {
         self.balancer == Some(Balancer::Lvs) && self.real_servers.is_empty()
     }

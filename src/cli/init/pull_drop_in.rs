@@ -7,7 +7,7 @@ use vipward_config::{Config, Repair};
 use vipward_core::NodeId;
 
 pub(super) const PATH: &str = "/etc/systemd/system/vipward.service.d/pull.conf";
-pub(super) const WARNING: &str = "warning: `repair = \"pull\"` requires the drop-in pull.conf, which runs the daemon, \
+pub(super) const WARNING: &str = "`repair = \"pull\"` requires the drop-in pull.conf, which runs the daemon, \
     its checks and its hooks as root";
 const EXAMPLE: &str = include_str!("../../../config/pull.conf");
 const PATHS_KEY: &str = "ReadWritePaths=";

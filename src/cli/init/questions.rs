@@ -9,8 +9,10 @@ use clap::ValueEnum as _;
 
 use super::host::HostFacts;
 use super::options::{ClusterArgs, DEFAULT_PORT};
+use super::report::SCREEN_WIDTH;
 use super::values::{self, Arbiter, Balancer, Host, NodeArg, ProbeArg, VIP_FORMS, Vip, list};
 use crate::cli::prerequisites::script::LiveVip;
+use crate::cli::wrap;
 
 /// Completes `args` with answers from `input`. Asks nothing if the options are sufficient.
 pub(super) fn complete(
@@ -30,6 +32,7 @@ pub(super) fn complete(
     dialogue.vips(host)?;
     dialogue.region(host)?;
     dialogue.balancer(host)?;
+    dialogue.ports(host)?;
     dialogue.secondary_addresses(host)?;
     dialogue.recommended_features()?;
     dialogue.metrics()
@@ -155,27 +158,35 @@ impl Dialogue<'_> {
                 _ => list(text, values::subnet).map(|it| args.client_subnets = it),
             })?;
         }
-
-        if self.args.ports.is_empty() {
-            let default = host.port.unwrap_or(DEFAULT_PORT).to_string();
-            let is_lvs = self.args.balancer == Some(Balancer::Lvs);
-            let question = if is_lvs {
-                "The service's TCP ports (separated by commas)"
-            } else {
-                "The service's TCP port"
-            };
-            self.ask(question, Some(&default), |args, text| {
-                let port = |text: &str| {
-                    text.trim()
-                        .parse()
-                        .map(NonZeroU16::get)
-                        .map_err(|_| "enter a number from 1 to 65535".to_owned())
-                };
-                args.ports = if is_lvs { list(text, port)? } else { vec![port(text)?] };
-                Ok(())
-            })?;
-        }
         Ok(())
+    }
+
+    fn ports(&mut self, host: &HostFacts) -> Result<(), String> {
+        if !self.args.ports.is_empty() {
+            return Ok(());
+        }
+        if let Some(port) = self.args.discovered_port(host) {
+            self.args.ports = vec![port];
+            return Ok(());
+        }
+
+        let default = host.port.unwrap_or(DEFAULT_PORT).to_string();
+        let is_lvs = self.args.balancer == Some(Balancer::Lvs);
+        let question = if is_lvs {
+            "The service's TCP ports (separated by commas)"
+        } else {
+            "The service's TCP port"
+        };
+        self.ask(question, Some(&default), |args, text| {
+            let port = |text: &str| {
+                text.trim()
+                    .parse()
+                    .map(NonZeroU16::get)
+                    .map_err(|_| "enter a number from 1 to 65535".to_owned())
+            };
+            args.ports = if is_lvs { list(text, port)? } else { vec![port(text)?] };
+            Ok(())
+        })
     }
 
     fn secondary_addresses(&mut self, host: &HostFacts) -> Result<(), String> {
@@ -217,21 +228,22 @@ impl Dialogue<'_> {
         if !self.args.probes.is_empty() || self.args.no_probe {
             return Ok(());
         }
-        let question = "Probe the VIP over HTTP from the other nodes, to detect outages?";
-        self.args.no_probe = !self.confirm(question, "yes")?;
-        if self.args.no_probe {
-            return Ok(());
-        }
         if self.args.has_default_probes() {
-            self.args.probes = vec![ProbeArg::Auto];
+            let question = "Probe the VIP over HTTP from the other nodes, to detect outages?";
+            match self.confirm(question, "yes")? {
+                true => self.args.probes = vec![ProbeArg::Auto],
+                false => self.args.no_probe = true,
+            }
             return Ok(());
         }
 
-        let question = match self.args.active_active {
-            true => "Each VIP's public IP or URL, in the order of the VIPs, separated by spaces",
+        let request = match self.args.active_active {
+            true => "Each VIP's public IP or URL, in order, separated by spaces",
             false => "The VIP's public IP, or the service's URL",
         };
-        self.ask(question, Some("no probe"), |args, text| {
+        let question =
+            format!("The other nodes can probe the VIP over HTTP, to detect outages.\n{request}");
+        self.ask(&question, Some("no probe"), |args, text| {
             args.no_probe = text == "no probe";
             if !args.no_probe {
                 args.probes =
@@ -265,8 +277,9 @@ impl Dialogue<'_> {
         apply: impl Fn(&mut ClusterArgs, &str) -> Result<T, String>,
     ) -> Result<T, String> {
         let hint = default.map(|it| format!(" [{it}]")).unwrap_or_default();
+        let prompt = wrap::prose(&format!("{question}{hint}:"), SCREEN_WIDTH);
         loop {
-            let _ = write!(self.output, "{question}{hint}: ");
+            let _ = write!(self.output, "{prompt} ");
             let mut line = String::new();
             let read = self.input.read_line(&mut line);
             if read.map_err(|error| format!("cannot read the answer: {error}"))? == 0 {

@@ -1,6 +1,7 @@
 //! The traffic that firewalls must allow.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use vipward_config::{LvsForward, LvsProbe, LvsProtocol, LvsServiceName};
 use vipward_sys::http::HttpTarget;
@@ -17,7 +18,8 @@ const REPLIES: &str =
 const PATH_MTU: &str = "ICMP \"fragmentation needed\" or \"packet too big\" to the load balancers and the real servers";
 
 impl Prerequisites<'_> {
-    pub(super) fn firewall_step(&self, service: &Ports) -> String {
+    /// The instruction with all required traffic. `service` has the load balancer's ports, if they are known.
+    pub(in crate::cli) fn firewall_step(&self, service: &Ports) -> String {
         let is_cloud = self.ec2_addresses().next().is_some() || self.config.cloud.is_alibaba();
         let heading = if self.ec2_addresses().next().is_some() {
             "Allow this traffic in host firewalls and security groups. The script below adds only the security \
@@ -38,6 +40,20 @@ impl Prerequisites<'_> {
         let mut seen = BTreeSet::new();
         rules.retain(|rule| seen.insert(rule.clone()));
         format!("{heading}:\n  {}", rules.join("\n  "))
+    }
+
+    /// The ports that vipward itself uses between the machines, such as `TCP 7400`, with one entry for each protocol.
+    pub(in crate::cli) fn peer_ports(&self) -> Vec<String> {
+        let links = self.config.nodes.iter().flat_map(|node| &node.links);
+        let tcp: BTreeSet<u16> = links.map(SocketAddr::port).collect();
+
+        let is_bridged = self.config.groups.iter().any(|group| group.seamless.is_some());
+        let synchronization = self.config.lvs.iter().filter(|lvs| lvs.sync).map(|lvs| lvs.port);
+        let udp = synchronization.chain(is_bridged.then_some(BRIDGE_PORT)).collect();
+
+        let used = [("TCP", tcp), ("UDP", udp)].into_iter().filter(|(_, ports)| !ports.is_empty());
+        used.map(|(protocol, ports)| format!("{protocol} {}", port_ranges(&ports).join(", ")))
+            .collect()
     }
 
     fn peer_rules(&self) -> Vec<String> {

@@ -32,13 +32,11 @@ pub(super) struct Prerequisites<'a> {
 }
 
 impl Prerequisites<'_> {
-    /// The instructions, one paragraph each. `service` has the load balancer's ports, if they are known.
-    /// `script_file` is the path of the script that prepares AWS.
-    pub(super) fn steps(&self, service: &Ports, script_file: &Path) -> Vec<String> {
-        let mut steps = vec![self.firewall_step(service)];
-        steps.extend(self.policy().map(|_| {
+    /// The instructions for the cloud, one paragraph each. `script_file` is the path of the script that prepares AWS.
+    pub(super) fn cloud_steps(&self, script_file: &Path) -> Vec<String> {
+        let mut steps = Vec::from_iter(self.policy().map(|_| {
             format!(
-                "Copy {} to AWS CloudShell, and run it. It asks before it changes anything:\n  bash {SCRIPT_FILE}",
+                "Copy {} to AWS CloudShell, and run it there:\n  bash {SCRIPT_FILE}",
                 script_file.display()
             )
         }));
@@ -108,13 +106,14 @@ pub(super) fn print_steps(path: &Path) -> Exit {
     let prerequisites = Prerequisites { config: &config, interfaces: &[] };
 
     let service = discovered_ports(&config).unwrap_or_default();
-    let mut steps = prerequisites.steps(&service, Path::new(SCRIPT_FILE));
+    let mut steps = vec![prerequisites.firewall_step(&service)];
     if prerequisites.policy().is_some() {
         let path = shell_word(&path.to_string_lossy());
         let command =
             format!("sudo vipward check --config {path} --prerequisites --script > {SCRIPT_FILE}");
-        steps.insert(1, format!("Write the script that prepares AWS:\n  {command}"));
+        steps.push(format!("Write the script that prepares AWS:\n  {command}"));
     }
+    steps.extend(prerequisites.cloud_steps(Path::new(SCRIPT_FILE)));
     print::out(steps.join("\n\n"))
 }
 

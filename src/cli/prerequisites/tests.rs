@@ -22,7 +22,8 @@ fn steps_and_policy(text: &str) -> (String, Option<String>) {
     let config = config::parse(text, "vipward.toml").unwrap();
     let prerequisites = Prerequisites { config: &config, interfaces: &[] };
 
-    let mut steps = prerequisites.steps(&Ports::default(), Path::new(SCRIPT_FILE));
+    let mut steps = vec![prerequisites.firewall_step(&Ports::default())];
+    steps.extend(prerequisites.cloud_steps(Path::new(SCRIPT_FILE)));
     steps.extend(prerequisites.script(&Ports::default(), &SiteFacts::default()));
     (steps.join("\n"), prerequisites.policy().as_ref().map(policy::render))
 }

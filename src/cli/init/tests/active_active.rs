@@ -128,7 +128,6 @@ fn the_dialogue_asks_until_it_has_two_vips_and_a_probe_for_each() {
         "eipalloc-0abc eipalloc-0def,10.0.1.20,10.0.1.21",
         "lvs",
         "nginx",
-        "yes",
         "203.0.113.1",
         "203.0.113.1 203.0.113.2",
         "no",

@@ -26,7 +26,7 @@ fn without_route_tables_every_port_gets_full_nat_and_nothing_else_changes_in_the
         let files = format!("{:?}", system::files(&config, Some(NodeId(0))));
         assert!(files.contains("vs.conntrack = 1") && !files.contains("sloppy_tcp"), "{files}");
         let prerequisites = Prerequisites { config: &config, interfaces: &[] };
-        let steps = prerequisites.steps(&plan.service.ports, "script".as_ref()).concat();
+        let steps = prerequisites.firewall_step(&plan.service.ports);
         assert!(steps.contains("FORWARD"), "{steps}");
 
         let script = prerequisites.script(&plan.service.ports, &SiteFacts::default()).unwrap();

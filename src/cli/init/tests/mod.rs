@@ -1,6 +1,7 @@
 mod active_active;
 mod examples;
 mod lvs;
+mod screens;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -232,7 +233,7 @@ fn each_invalid_answer_is_asked_again_and_the_defaults_are_the_recommendations()
         instance: Some(LocalInstance { public_ip: "192.0.2.7".parse().ok(), ..Default::default() }),
         ..HostFacts::default()
     };
-    let answers: [&[&str]; 12] = [
+    let answers: [&[&str]; 11] = [
         &[
             "lb-a",
             "10.0.1.10",
@@ -253,7 +254,6 @@ fn each_invalid_answer_is_asked_again_and_the_defaults_are_the_recommendations()
         &["0", ""],
         &["", "10.0.1.20", "10.0.1.20,10.0.1.11", "10.0.1.20, 10.0.1.21"],
         &["maybe", ""],
-        &[""],
         &["example.com", "203.0.113.1"],
         &[""],
     ];
@@ -277,6 +277,7 @@ fn live_site() -> HostFacts {
     };
     HostFacts {
         balancer: Some(values::Balancer::Nginx),
+        port: Some(80),
         instance: Some(instance),
         addresses: vec![[10, 0, 1, 10].into()],
         ..HostFacts::default()
@@ -292,7 +293,7 @@ fn a_live_site_needs_only_the_peer_the_allocation_and_the_secondary_addresses() 
 
     for nodes in ["10.0.1.11", "10.0.1.10,10.0.1.11"] {
         let vip = ["", "203.0.113.1", "eipalloc-0abc"];
-        let rest = ["", "", "10.0.1.20,10.0.1.21", "", "", "yes"];
+        let rest = ["", "10.0.1.20,10.0.1.21", "", "", "yes"];
         let answers = [&[nodes, "s3=votes"][..], &vip, &rest].concat();
         assert_eq!(answered("", &live_site(), &answers), expected);
     }
@@ -300,7 +301,7 @@ fn a_live_site_needs_only_the_peer_the_allocation_and_the_secondary_addresses() 
 
 #[test]
 fn the_suggested_bucket_has_a_random_suffix() {
-    let answers = ["10.0.1.11", "", "no", "secondary-ip=10.0.1.50", "", "", "", "", ""];
+    let answers = ["10.0.1.11", "", "no", "secondary-ip=10.0.1.50", "", "", "", ""];
     let [first, second] = [(); 2].map(|()| answered("", &live_site(), &answers));
 
     assert!(first.contains("bucket = \"vipward-") && !first.contains("[admin]"), "{first}");
@@ -346,7 +347,8 @@ fn several_vips_share_one_group_and_one_policy() {
     assert!(policy.contains("eipalloc-0def") && policy.contains("AssignPrivateIpAddresses"));
 
     let prerequisites = Prerequisites { config: &config, interfaces: &[] };
-    let steps = next_steps::preparations(&plan, &prerequisites, Path::new(SCRIPT_FILE)).concat();
+    let steps = next_steps::firewall(&plan, &prerequisites).rules
+        + &next_steps::preparations(&plan, &prerequisites, Path::new(SCRIPT_FILE)).concat();
     for expected in ["TCP 7400", "UDP 7601", "TCP 8443", "bash prepare-aws.sh"] {
         assert!(steps.contains(expected), "{steps}");
     }
