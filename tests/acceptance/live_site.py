@@ -8,6 +8,7 @@ import select
 import shutil
 import signal
 import subprocess
+import termios
 import time
 
 from account import ADDRESSES, API, INTERNET, VIP, existing_account
@@ -60,6 +61,15 @@ def require_lines(expected, screen):
         demand(line == "..." or generalize(line) in generalize(screen), f"the guide has {line!r}, but not:\n{screen}")
 
 
+def require_on_last_screen(first_words, screen):
+    """The output from these words on, and the shell's prompt, must fit into the window, and end with the next steps."""
+    demand(first_words in screen, f"init has not printed {first_words!r}:\n{screen}")
+    lines = screen[screen.index(first_words) :].splitlines()
+    fits = len(lines) < SCREEN_LINES and all(len(line) <= SCREEN_COLUMNS for line in lines)
+    demand(fits, f"the {len(lines)} lines from {first_words!r} on do not fit:\n{TOKEN.sub('TOKEN', screen)}")
+    demand("warning: " not in screen.partition("Next steps")[2], f"a warning follows the steps:\n{screen}")
+
+
 class Site:
     def __init__(self, account, files):
         self.account, self.lab, self.machines, self.token = account, account.lab, {}, ""
@@ -106,10 +116,15 @@ class Site:
         self.machines[name] = self.boot(name)
         self.install(name)
 
-    def type_in(self, name, line, answers=None, code=0):
-        """Runs a command on a terminal, and types each answer after its prompt. Returns the screen."""
+    def type_in(self, name, line, answers=None, code=0, has_window=False):
+        """Runs a command on a terminal, and types each answer after its prompt. Returns the screen.
+
+        Without a window, the terminal has no size, so vipward neither wraps nor shortens its output.
+        """
         container, pending = self.machines[name].container, list((answers or {}).items())
         terminal, device = pty.openpty()
+        if has_window:
+            termios.tcsetwinsize(device, (SCREEN_LINES, SCREEN_COLUMNS))
         shell = [*container.enter(), "setsid", "--ctty", "--wait", "sh", "-c", f"cd /srv && {line}"]
         process = subprocess.Popen(shell, stdin=device, stdout=device, stderr=device, env=container.environment)
 
@@ -135,12 +150,12 @@ class Site:
     def initialize(self, line=None, allocation=None):
         dialogue = guide_output("This machine is").replace(EXAMPLE_VIP, VIP)
         dialogue = dialogue.replace(EXAMPLE_ALLOCATION, allocation or self.account.allocation)
-        screen = self.type_in("lb-a", line or command("init --start"), dict(QUESTION.findall(dialogue)))
+        answers = dict(QUESTION.findall(dialogue))
+        screen = self.type_in("lb-a", line or command("init --start"), answers, has_window=True)
 
-        token = TOKEN.search(screen)
-        self.token, rest = token[0], screen[token.end() :]
-        rows = sum(max(1, -(-len(row) // SCREEN_COLUMNS)) for row in rest.splitlines())
-        demand(rows <= SCREEN_LINES and "warning" not in screen, f"init ends with {rows} lines:\n{screen}")
+        self.token = TOKEN.search(screen)[0]
+        require_on_last_screen("Found nginx", screen)
+        demand("warning" not in screen, f"init has printed a warning:\n{screen}")
         return screen
 
     def prepare_aws(self, **settings):
@@ -162,7 +177,7 @@ class Site:
         return self.prepare_aws(answers=answers, on_change=record), moves[0]
 
     def join(self):
-        return self.type_in("lb-b", command("init --join --start"), {"press Enter": self.token})
+        return self.type_in("lb-b", command("init --join --start"), {"press Enter": self.token}, has_window=True)
 
     def require_no_loss_except_in(self, *swaps):
         lost = [
@@ -176,6 +191,10 @@ class Site:
         for name in ADDRESSES:
             self.type_in(name, "sudo vipward wait && sudo -u vipward vipward check --cloud")
         wait_until("the bridge", lambda: any("accepts the connections" in self.status(name) for name in ADDRESSES))
+
+    def early_status(self):
+        """What `status` shows on lb-a while the cluster has no master."""
+        return self.type_in("lb-a", "sudo vipward status || true", has_window=True)
 
     def status(self, name):
         return self.machines[name].container.inside("vipward", "status")
@@ -219,6 +238,8 @@ def a_live_site_becomes_a_pair_in_five_commands(lab):
         screen = site.initialize()
         require_output("This machine is", screen)
         require_output("Next steps", screen)
+        wait_until("the first preflight", lambda: "FAILING" in site.early_status())
+        require_output("is new", site.early_status())
 
         output, swapped = site.swap("y\ny\n")
         require_output("Plan:", output)
@@ -247,7 +268,8 @@ def a_live_site_becomes_a_pair_in_five_commands(lab):
 def a_node_may_join_before_the_script_has_run(lab):
     with live_site(lab) as site:
         site.initialize()
-        site.join()
+        require_on_last_screen("warning: ", site.join())
+        require_output("is new", site.early_status())
 
         # The cluster forms while the user is reading the second question.
         site.prepare_aws(answers="y\nn\n", code=1)

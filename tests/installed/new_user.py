@@ -109,8 +109,11 @@ class User:
             if token := TOKEN.search(screen):
                 require(not self.token, f"{name} displayed the pasted token")
                 self.token = token[0].replace("\r", "")
-                steps = screen[token.end() :].partition("Next steps")[2]
-                require("--join" in steps and len(steps.splitlines()) <= SCREEN_LINES, f"init ended with: {steps}")
+                findings = screen[token.end() :].partition("Found nginx")[2]
+                require(
+                    "--join" in findings and len(findings.splitlines()) < SCREEN_LINES,
+                    f"init ended with: {screen[token.end() :]}",
+                )
 
     def type_in(self, machine: Machine, command: str) -> str:
         """Runs a command on a terminal, pastes the token if it asks for one, and returns the screen."""
