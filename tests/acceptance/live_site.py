@@ -269,7 +269,7 @@ def a_node_may_join_before_the_script_has_run(lab):
     with live_site(lab) as site:
         site.initialize()
         require_on_last_screen("warning: ", site.join())
-        require_output("is new", site.early_status())
+        demand("run prepare-aws.sh" in site.early_status(), "the status does not name the script")
 
         # The cluster forms while the user is reading the second question.
         site.prepare_aws(answers="y\nn\n", code=1)

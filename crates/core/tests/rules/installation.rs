@@ -5,6 +5,7 @@ use vipward_core::*;
 use crate::fixture::*;
 use crate::health_status::verdict;
 use crate::network::Net;
+use crate::storage::pair;
 
 /// The nodes `A`, `B` and `W` without stored state, of which only `A` is running.
 fn first_node(configs: [Config; 3]) -> Net {
@@ -86,4 +87,13 @@ fn new_node_that_finds_an_outside_owner_keeps_the_advice_for_that() {
 
     let verdict = verdict(&net, A);
     assert!(verdict.why.join("\n").contains("eni-9") && !names_script(&net), "{verdict:?}");
+}
+
+#[test]
+fn new_node_names_the_script_as_soon_as_it_cannot_use_the_arbiter() {
+    let mut net = Net::new([pair(A), pair(B)]);
+    net.storage.unreachable.extend([A, B]);
+    net.run(H * 60);
+
+    assert!(names_script(&net), "{:?}", verdict(&net, A));
 }

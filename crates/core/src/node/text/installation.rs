@@ -17,11 +17,13 @@ impl Node {
         let shared = &self.shared;
         let is_waiting =
             matches!(finding, Finding::CutOff { .. } | Finding::Down(Outage::NoMaster { .. }));
+        // As in the status's table, this includes the arbiter, which fails some seconds before the first preflight ends.
+        let is_preflight_failing = !shared.preflight_ok() || shared.arbiter_problem.is_some();
         let mut kinds = shared.config.group(group.id).into_iter().flat_map(|it| it.kinds());
 
         is_waiting
             && !shared.members.agreed
-            && !shared.preflight_ok()
+            && is_preflight_failing
             && kinds.any(|kind| kind.is_ec2())
             && !self.bootstrap_blocker().is_some_and(|blocker| suggests_other_cluster(&blocker))
     }
