@@ -226,7 +226,8 @@ fn finish(
 
     // If stdout fails, so does the printing of the steps.
     if let Some(reference) = report.reference().filter(|_| !json) {
-        let _ = print::out(format_args!("{reference}\n"));
+        let _ = print::prose(reference);
+        let _ = print::out("");
     }
 
     // The commands' own output must not come between the parts of the last screen.

@@ -42,7 +42,7 @@ impl Report {
             format!("\nThis join token contains the cluster key, so keep it secret:\n{token}")
         });
         let written: Vec<_> = self.files.iter().map(|path| format!("Wrote {path}")).collect();
-        let rules = self.firewall.as_ref().map(|firewall| fit(&firewall.rules));
+        let rules = self.firewall.as_ref().map(|firewall| firewall.rules.clone());
         paragraphs([token, Some(written.join("\n")), rules])
     }
 
