@@ -17,7 +17,7 @@ impl Node {
         let shared = &self.shared;
         let is_waiting =
             matches!(finding, Finding::CutOff { .. } | Finding::Down(Outage::NoMaster { .. }));
-        // As in the status's table, this includes the arbiter, which fails some seconds before the first preflight ends.
+        // As in the status's table, this includes the arbiter, which fails before the first preflight ends.
         let is_preflight_failing = !shared.preflight_ok() || shared.arbiter_problem.is_some();
         let mut kinds = shared.config.group(group.id).into_iter().flat_map(|it| it.kinds());
 
