@@ -41,6 +41,7 @@ use crate::daemon::lvs::status;
 use crate::daemon::peers::queries::LinkPeers;
 use crate::daemon::site::certificate_watch::RELOAD_OVERLAP;
 use crate::daemon::site::discovery;
+use crate::daemon::site::vip_probe;
 use crate::daemon::telemetry::gauges::Gauges;
 use crate::drill::Archive;
 use crate::site;
@@ -73,7 +74,7 @@ pub(crate) struct AdminHandler {
     pub(crate) signals: HostMetrics,
     pub(crate) drills: Archive,
     pub(crate) member: bool,
-    pub(crate) probes: watch::Receiver<crate::daemon::site::vip_probe::ProbeResults>,
+    pub(crate) probes: watch::Receiver<vip_probe::ProbeResults>,
     pub(crate) bridge: watch::Receiver<BridgeStatus>,
     pub(crate) survey: crate::daemon::site::certificate_watch::SurveyProgress,
     pub(crate) facts: crate::daemon::site::facts::FactProgress,
@@ -166,7 +167,7 @@ impl AdminHandler {
 
         document.ignored_facts.clone_from(&config.ignored_facts);
         for group in &mut document.groups {
-            group.probe = self.probes.borrow().get(&group.name).cloned();
+            group.probe = vip_probe::current(&self.probes.borrow(), &config, &group.name);
         }
 
         for (id, check) in (0..=u8::MAX).map(CheckId).zip(&mut document.checks) {

@@ -32,6 +32,21 @@ const MAX_RECORDS_PER_MINUTE: usize = 10;
 /// The current result of each probe, by group name.
 pub(crate) type ProbeResults = BTreeMap<String, ProbeDocument>;
 
+/// What the status shows of a group's probe; `None` only if the group has none.
+pub(crate) fn current(
+    results: &ProbeResults,
+    config: &Config,
+    group: &str,
+) -> Option<ProbeDocument> {
+    let probe = config.groups.iter().find(|it| it.name == group)?.probe.as_ref()?;
+    let unfinished = || ProbeDocument {
+        state: "unknown".into(),
+        reason: Some("no request has finished yet".into()),
+        url: Some(probe.target.to_string()),
+    };
+    Some(results.get(group).cloned().unwrap_or_else(unfinished))
+}
+
 /// The probe of one group.
 #[derive(Clone, PartialEq)]
 pub(crate) struct GroupProbe {
@@ -270,6 +285,16 @@ addresses = [
   { kind = "route", destination = "fd12::1/128", route_tables = ["rtb-1"] },
 ]
 "#;
+
+    #[test]
+    fn a_probe_is_unknown_instead_of_absent_before_its_first_result() {
+        let shown = |text: &str| {
+            let config = vipward_config::parse(text, "vipward.toml").unwrap();
+            current(&ProbeResults::new(), &config, "web").map(|probe| probe.state)
+        };
+        assert_eq!(shown(CONFIG), None);
+        assert_eq!(shown(&format!("{CONFIG}probe.http = 'http://10.0.1.50/'")).unwrap(), "unknown");
+    }
 
     #[test]
     fn the_probed_vip_is_found_in_any_spelling() {
