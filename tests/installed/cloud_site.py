@@ -94,7 +94,11 @@ class CloudSite(InstalledCluster[Machine]):
 
 
 def run_cases(
-    cases: list[str], run_case: Callable[[str, Path], None], description: str | None, seconds: int = 600
+    cases: list[str],
+    run_case: Callable[[str, Path], None],
+    description: str | None,
+    seconds: int = 600,
+    extend_layer: Callable[[Path], object] = lambda layer: None,
 ) -> int:
     """Runs the calling script again, in isolation, for each case that its command line selects, for at most `seconds`."""
     parser = argparse.ArgumentParser(description=description)
@@ -113,6 +117,7 @@ def run_cases(
 
     with tempfile.TemporaryDirectory(prefix="vipward-site-") as directory, ThreadPoolExecutor(CLUSTERS_AT_ONCE) as pool:
         layer = image.build(Path(directory), Path(os.environ.get("VIPWARD", TARGET / "debug/vipward")))
+        extend_layer(layer)
         results = pool.map(lambda name: isolated("-u", sys.argv[0], name, "--inside", layer, seconds=seconds), selected)
         for name, done in zip(selected, results, strict=True):
             judged(name, f"exit code {done.returncode}\n{done.stdout}" if done.returncode else "")

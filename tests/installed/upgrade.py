@@ -22,6 +22,7 @@ from visitors import visiting  # noqa: E402
 
 LAYOUTS = {"one-vip": ["10.0.1.50"], "two-vips": ["10.0.1.50", "10.0.1.51"]}
 CASES = ["nginx+one-vip", "nginx+two-vips", "haproxy+one-vip", "haproxy+two-vips"]
+PREVIOUS, CURRENT = "usr/bin/vipward-previous", "usr/bin/vipward-current"
 # Longer than any alarm of a healthy cluster would need to page.
 OBSERVATION_SECONDS = 45
 
@@ -35,10 +36,14 @@ def install_site(balancer: str, machine: Machine) -> None:
     machine.chroot("systemctl", "enable", balancer)
 
 
+def add_programs(layer: Path) -> None:
+    shutil.copy(os.environ["VIPWARD_PREVIOUS"], layer / PREVIOUS)
+    os.link(layer / image.PROGRAM, layer / CURRENT)
+
+
 def start_previous_release(site: CloudSite) -> None:
     for machine in site.machines.values():
-        shutil.copy(site.program, machine.root / "root/vipward")
-        shutil.copy(os.environ["VIPWARD_PREVIOUS"], machine.root / image.PROGRAM)
+        machine.chroot("install", f"/{PREVIOUS}", f"/{image.PROGRAM}")
 
     site.boot(lambda machine: install_site(site.balancer, machine))
     site.initialize("--seamless --probe")
@@ -61,7 +66,7 @@ def version(machine: Machine) -> str:
 
 def upgrade(machine: Machine) -> None:
     previous = version(machine)
-    machine.shell(f"install /root/vipward /{image.PROGRAM} && systemctl restart vipward")
+    machine.shell(f"install /{CURRENT} /{image.PROGRAM} && systemctl restart vipward")
     machine.shell("vipward wait --timeout 90s")
     require(version(machine) != previous, f"{machine.name} still runs {previous}")
 
@@ -89,8 +94,10 @@ def run_case(name: str, layer: Path) -> None:
         site.require_ok()
         for node in BALANCERS:
             warnings = json.loads(site.machines[node].inside("vipward", "status", "--json"))["warnings"]
-            require(not warnings, f"{node} warns: {warnings}")
+            # EC2 has no dry run for moving a secondary IP, so every release reports that permission as unproven.
+            new = [warning for warning in warnings if warning["name"] != "permission-unproven"]
+            require(not new, f"{node} warns: {new}")
 
 
 if __name__ == "__main__":
-    sys.exit(run_cases(CASES, run_case, __doc__))
+    sys.exit(run_cases(CASES, run_case, __doc__, extend_layer=add_programs))
