@@ -13,6 +13,7 @@ import time
 from account import ADDRESSES, API, INTERNET, VIP, existing_account
 from harness.client import Client
 from harness.network import inside
+from harness.screens import require_lines
 from image import REPOSITORY, run
 from machine import Instance, Machine
 from waiting import demand, hold_for, wait_until
@@ -47,17 +48,6 @@ def guide_output(words):
 
 def require_output(words, screen):
     require_lines(guide_output(words), screen)
-
-
-def require_lines(expected, screen):
-    """The screen must have the guide's lines, except for IDs, addresses, numbers and omissions."""
-
-    def generalize(text):
-        text = re.sub(r"\x1b\[[0-9;]*m", "", text)
-        return " ".join(re.sub(r"\b(i|vpc|sg|eni|eipalloc|vipward)-[0-9a-f]+\b|\d[\d.:TZ-]*", "#", text).split())
-
-    for line in expected.splitlines():
-        demand(line == "..." or generalize(line) in generalize(screen), f"the guide has {line!r}, but not:\n{screen}")
 
 
 class Site:

@@ -6,8 +6,9 @@ import time
 
 from account import ADDRESSES, API, VIP
 from harness.metadata import serving
+from harness.screens import require_lines
 from image import REPOSITORY
-from live_site import TOKEN, live_site, require_lines
+from live_site import TOKEN, live_site
 from waiting import demand, wait_until
 
 DEPLOY, ALERTS = ((REPOSITORY / f"docs/{name}.md").read_text(encoding="utf-8") for name in ("deploy", "alerts"))
@@ -43,6 +44,12 @@ def follow(site, page, words, name, answers=None, code=0):
     """Runs the first shell block with these words on a node, and stops at the first failure. Returns the screen."""
     lines = [line.partition("# on ")[0].strip() for line in blocks(page, "sh", words)[0].splitlines()]
     return site.type_in(name, " && ".join(lines), answers, code)
+
+
+def placed_commands(page, words):
+    """The commands of the first shell block with these words, each with the place that its comment names."""
+    lines = (line.partition("# on ") for line in blocks(page, "sh", words)[0].splitlines())
+    return [(command.strip(), place) for command, _, place in lines]
 
 
 def require_output(page, words, screen):
@@ -110,6 +117,14 @@ def lose_master(site, chat):
     require_output(ALERTS, "AT RISK", follow(site, ALERTS, "vipward status", "lb-a"))
 
 
+def sync_and_wait(site):
+    screen = "".join(
+        site.type_in(place, command, {"[y/N]": "y"}) for command, place in placed_commands(REPLACE, "vipward wait")
+    )
+    require_output(REPLACE, "[y/N]", screen)
+    return screen
+
+
 def restart_machine(site):
     """The machine has missed a deployment meanwhile."""
     site.machines["lb-a"].write("etc/nginx/nginx.conf", nginx_conf("-v3"))
@@ -118,17 +133,31 @@ def restart_machine(site):
     site.machines["lb-b"].container.wait_booted()
     wait_until("the quarantine", lambda: "quarantined" in site.status("lb-a"))
 
-    follow(site, REPLACE, "vipward sync", "lb-b", {"[y/N]": "y"})
+    sync_and_wait(site)
     site.require_healthy()
+
+
+def run_in_cloudshell(site, command):
+    """Uploads the script that the page has written on lb-a, and runs it."""
+    _, name, *options = command.split()
+    script = site.workstation / name
+    script.write_text(site.machines["lb-a"].container.read(f"srv/{name}"))
+
+    output, _ = site.account.run_script(script, *options, answers="y\n")
+    demand("swap" not in output, "the script offers a second swap")
+    require_output(REPLACE, "Plan:", output)
 
 
 def replace_machine(site):
     site.replace("lb-b")
-    demand("swap" not in site.prepare_aws(answers="y\n"), "the script offers a second swap")
+    token = ""
+    for command, place in placed_commands(REPLACE, "prepare-aws.sh"):
+        if place == "CloudShell":
+            run_in_cloudshell(site, command)
+        elif printed := TOKEN.search(site.type_in(place, command, {"press Enter": token})):
+            token = printed[0]
 
-    token = TOKEN.search(site.type_in("lb-a", "sudo vipward init --print-token"))[0]
-    site.type_in("lb-b", "sudo vipward init --join --start", {"press Enter": token})
-    follow(site, REPLACE, "vipward sync", "lb-b", {"[y/N]": "y"})
+    require_output(REPLACE, "newer configuration", sync_and_wait(site))
 
 
 def a_reader_deploys_changes_and_handles_a_dead_host(lab):
