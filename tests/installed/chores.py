@@ -24,6 +24,8 @@ agree-tos = true
 register-unsafely-without-email = true
 non-interactive = true
 """
+UPGRADE_STEP = "patching.md", "1. Upgrade both machines"
+REBOOT_STEP = "patching.md", "2. Reboot one machine at a time"
 UNATTENDED_UPGRADE = "DEBIAN_FRONTEND=noninteractive apt-get upgrade"
 SERVED_SERIAL = f"openssl s_client -connect 127.0.0.1:443 -servername {SITE} 2>/dev/null | openssl x509 -noout -serial"
 STORED_SERIAL = f"openssl x509 -in /etc/letsencrypt/live/{SITE}/cert.pem -noout -serial"
@@ -75,8 +77,12 @@ def blocks(page: str, heading: str, language: str) -> list[str]:
     return [textwrap.dedent(block) for block in re.findall(rf"```{language}\n(.*?) *```", section, re.S)]
 
 
-def follow(machine: Machine, recipe: str) -> None:
-    """Runs each command of a recipe. A container reboots by an orderly shutdown, and starts with a new network stack."""
+def follow(machine: Machine, recipe: str) -> str:
+    """Runs each command of a recipe, and returns the output.
+
+    A container reboots by an orderly shutdown, and starts with a new network stack.
+    """
+    screen = ""
     for line in recipe.splitlines():
         for command in map(str.strip, line.partition(" #")[0].split("&&")):
             print(f"{time.monotonic():.1f} {machine.name}$ {command}")
@@ -84,7 +90,10 @@ def follow(machine: Machine, recipe: str) -> None:
                 machine.power_off(orderly=True)
                 boot(machine)
             else:
-                print(machine.shell(command), end="")
+                output = machine.shell(command)
+                print(output, end="")
+                screen += output
+    return screen
 
 
 @contextlib.contextmanager
@@ -133,8 +142,8 @@ def add_site(nodes: Nodes) -> None:
 
 def patching_recipe() -> tuple[str, str]:
     """The commands that upgrade a load balancer, and those that reboot it."""
-    (upgrade,) = blocks("patching.md", "1. Upgrade both machines", "sh")
-    (reboot,) = blocks("patching.md", "2. Reboot one machine at a time", "sh")
+    (upgrade,) = blocks(*UPGRADE_STEP, "sh")
+    (reboot,) = blocks(*REBOOT_STEP, "sh")
     return upgrade, reboot
 
 
