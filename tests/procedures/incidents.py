@@ -158,7 +158,6 @@ def require_runbook_entry(monitor: Monitor, heading: str, name: str) -> None:
 
 
 def require_cause_on_status_page(cluster: MonitoredCluster, cause: str, name: str) -> None:
-    """docs/status.png is a copy of the picture `host-status.png`."""
     with Browser(cluster.monitor.machine.space) as browser:
         browser.resize(*SCREENS["desktop"])
         browser.open(f"http://{cluster.nodes['lb-a'].address}:7401/")
