@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::site::connection_count;
 use tokio::time::{Instant, sleep, timeout};
 use vipward_admin::api::{
     Client, ClientError, LvsDrainCommand, LvsServerDocument, OperatorCommand, StatusDocument,
@@ -167,7 +168,7 @@ fn connections_have_ended(
 
     Ok(match total.filter(|_| !servers.is_empty()) {
         Some(0) => Progress::Done,
-        Some(count) => Progress::Waiting(format!("{name} still has {count} connections")),
+        Some(count) => Progress::Waiting(format!("{name} still has {}", connection_count(count))),
         None => Progress::Waiting(format!("the master has not reported the connections of {name}")),
     })
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::site::connection_count;
 use tokio::time::{Instant, sleep, timeout};
 use vipward_admin::api::{Client, MaintenanceCommand, OperatorCommand, StatusDocument};
 use vipward_core::Standing;
@@ -123,8 +124,7 @@ impl Drain<'_> {
                 let has_settled = now >= *self.zero_since.get_or_insert(now) + SETTLING_TIME;
                 return Ok(if has_settled { Progress::Done } else { Progress::Settling });
             }
-            Connections::Open(1) => format!("{node} still serves 1 connection"),
-            Connections::Open(count) => format!("{node} still serves {count} connections"),
+            Connections::Open(count) => format!("{node} still serves {}", connection_count(count)),
             Connections::Unknown => {
                 format!("it is unknown whether {node} still serves connections")
             }

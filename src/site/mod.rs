@@ -24,7 +24,7 @@ use std::net::IpAddr;
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
 pub(crate) use gaps::{accepted_gaps, gaps};
 pub(crate) use limits::{limited_checks_warning, rejection_warning};
-pub(crate) use text::{error_log, file_list};
+pub(crate) use text::{connection_count, error_log, file_list};
 pub(crate) use traffic::{Ports, client_address, destinations, local_addresses, port_ranges};
 pub(crate) use unloaded::{has_changed_since_load, may_need_reload};
 pub(crate) use unverified::unverified;

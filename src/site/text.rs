@@ -17,6 +17,14 @@ pub(crate) fn file_list(mut paths: impl Iterator<Item = impl Display>) -> Option
     }
 }
 
+/// A number of connections, with the noun in the matching form.
+pub(crate) fn connection_count(count: impl Into<u64>) -> String {
+    match count.into() {
+        1 => "1 connection".to_owned(),
+        count => format!("{count} connections"),
+    }
+}
+
 /// Names the place where a load balancer reports why it has rejected a reload.
 pub(crate) fn error_log(balancer: Option<&Balancer>) -> String {
     let file = balancer.and_then(|it| it.error_log.as_ref()).map(|path| path.display().to_string());

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
+use crate::site::connection_count;
 use vipward_admin::api::{BridgeDocument, DrainingDocument, StatusDocument};
 
 pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
@@ -16,7 +17,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
 
     for DrainingDocument { node, connections, left_s, unlimited } in &status.drains {
         let limit = if *unlimited { "no time limit".to_owned() } else { format!("{left_s} s") };
-        lines.push(format!("{node}: {connections} connections left, {limit}"));
+        lines.push(format!("{node}: {} left, {limit}", connection_count(*connections)));
     }
 
     if lines.is_empty() { Ok(()) } else { writeln!(page, "\n{}", lines.join("\n")) }
@@ -33,13 +34,15 @@ fn describe(bridge: &BridgeDocument, node: &str) -> Vec<String> {
         });
     }
     if bridge.serving > 0 {
-        lines
-            .push(format!("{node} serves {} connections that the master forwards", bridge.serving));
+        lines.push(format!(
+            "{node} serves {} that the master forwards",
+            connection_count(bridge.serving)
+        ));
     }
     if let Some(millis) = bridge.last_used_ms_ago {
         lines.push(format!(
-            "{} connections bridged, the last {} s ago",
-            bridge.connections,
+            "{} bridged, the last {} s ago",
+            connection_count(bridge.connections),
             millis / 1000
         ));
     }

@@ -3,6 +3,7 @@
 use vipward_admin::api::StatusDocument;
 
 use crate::cli::print;
+use crate::site::connection_count;
 
 pub(super) fn report(status: &StatusDocument) {
     if let Some(warning) = super::lvs_sync::warning(status) {
@@ -14,7 +15,8 @@ pub(super) fn report(status: &StatusDocument) {
 
     for (node, count) in of_peers.chain([(&status.node, own)]).filter(|(_, count)| *count > 0) {
         print::err(format_args!(
-            "note: {node} serves {count} connections as a standby; stopping its load balancer would break them"
+            "note: {node} serves {} as a standby, which stopping its load balancer would break",
+            connection_count(count)
         ));
     }
 }

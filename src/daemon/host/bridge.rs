@@ -22,6 +22,7 @@ use vipward_sys::terminal::printable;
 use vipward_transport::{FetchSession, Fetcher, IncomingQuery, QueryRefusal};
 
 use crate::daemon::admin::handler::AdminHandler;
+use crate::site::connection_count;
 use crate::site::{Ports, destinations};
 
 /// Gives the bridge access to the core's status, the peers, the event log and the metrics.
@@ -191,7 +192,8 @@ pub(crate) fn remaining_connections(
 
     (count > 0).then(|| {
         format!(
-            "{node} still serves {count} connections, which are reset when the `drain` time is over"
+            "{node} still serves {}, at most until the `drain` time is over",
+            connection_count(count)
         )
     })
 }

@@ -5,7 +5,7 @@
 //!                                                                     └─ output: parses what it prints
 //! ```
 //!
-//! The contract is in `docs/command.md`. Any failure that is not clearly a refusal has an unknown outcome.
+//! The contract is in `docs/reference/provider-programs.md`. Any failure that is not clearly a refusal has an unknown outcome.
 //!
 //! A program's output may contain its token. Except for the IDs of the contract, that output goes only to the log and to
 //! operators' commands.
