@@ -155,8 +155,10 @@ impl Notifier {
     fn take_ended(&mut self, shared: &Shared) -> Vec<(AlarmName, Report)> {
         let is_recent =
             self.incident_changed_at().is_some_and(|at| shared.now.since(at) < INCIDENT_SPREAD);
+        let may_become_page =
+            |name: &AlarmName| is_page(*name) || name.other_severities().any(is_page);
         let incident_lasts = !self.further_pages.is_empty()
-            || is_recent && shared.delayed_alarms.keys().copied().any(is_page);
+            || is_recent && shared.delayed_alarms.keys().any(may_become_page);
 
         let has_ended = |name: &AlarmName, report: &mut Report| {
             let mut outages = shared.alarms.keys().filter_map(|alarm| alarm.unserved_group());

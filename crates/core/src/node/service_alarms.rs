@@ -214,7 +214,7 @@ impl Node {
             if is_planned(standby.node) || lacks_planned_votes {
                 RiskAlarm { severity: Severity::Ticket, is_planned: true, delay: promptly }
             } else if standby.obstacle == Some(Obstacle::Check) {
-                self.failing_standby_alarm(standby.node, true)
+                self.failing_standby_alarm(group, standby.node, true)
             } else {
                 RiskAlarm::unplanned(Severity::Page, promptly)
             }
@@ -230,20 +230,29 @@ impl Node {
 
         let standbys = group.standbys(shared, Some(me)).filter(is_electable);
         standbys
-            .map(|node| self.failing_standby_alarm(node, group.fails_whole_site(shared, node, me)))
+            .map(|node| {
+                self.failing_standby_alarm(group, node, group.fails_whole_site(shared, node, me))
+            })
             .max()
     }
 
     /// A standby may be restarting its load balancer, or may have a faulty change that its operator is still testing.
+    /// A change does not explain a failure that has paged already.
     #[fault(RestartOfStandbyPages: delay = Duration::ZERO)]
     #[fault(FailedDeploymentPages: has_own_change = false)]
-    fn failing_standby_alarm(&self, node: NodeId, fails_whole_site: bool) -> RiskAlarm {
+    fn failing_standby_alarm(
+        &self,
+        group: &Group,
+        node: NodeId,
+        fails_whole_site: bool,
+    ) -> RiskAlarm {
         let shared = &self.shared;
         let changed = shared.side_changed_between(node, shared.config.me);
         let has_own_change = matches!(changed, Some(ChangedSide::Node | ChangedSide::Both));
+        let has_paged = shared.alarms.contains_key(&AlarmName::NoStandby(group.id, Severity::Page));
         let delay = shared.config.restart_grace.max(shared.lease() * 2);
 
-        match fails_whole_site && !has_own_change {
+        match fails_whole_site && (has_paged || !has_own_change) {
             true => RiskAlarm::unplanned(Severity::Page, delay),
             false => RiskAlarm::unplanned(Severity::Ticket, delay),
         }

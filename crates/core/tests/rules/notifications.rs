@@ -136,6 +136,29 @@ fn standby_that_fails_with_its_own_change_is_a_ticket() {
 }
 
 #[test]
+fn deployment_to_a_failing_standby_causes_no_second_page() {
+    let mut site = Site::new();
+    site.steady(30, [Passed, Failed]);
+    for node in [B, A] {
+        site.net.reload(node, OTHER);
+        site.steady(30, [Passed, Failed]);
+    }
+    assert_eq!(whole_chat(&site.net), ["page no-standby"]);
+}
+
+#[test]
+fn deployment_while_the_standby_recovers_from_a_shared_outage_causes_no_second_page() {
+    let mut site = Site::new();
+    site.steady(60, [Failed, Failed]);
+    site.steady(5, [Passed, Failed]);
+    site.net.reload(B, OTHER);
+    site.steady(2, [Passed, Failed]);
+    site.net.reload(A, OTHER);
+    site.steady(30, [Passed, Failed]);
+    assert_eq!(whole_chat(&site.net), ["page not-serving"]);
+}
+
+#[test]
 fn certificate_port_or_other_pool_is_a_ticket_on_either_node() {
     for (on_master, on_standby) in [(Valid, Wrong), (Wrong, Valid)] {
         let mut site = with_handshakes(Some(on_master), Some(on_standby));

@@ -1,6 +1,6 @@
 //! Checks invariant I14: a lasting problem has an alarm, and one failure sends at most one page from each node.
 
-use vipward_core::{AlarmName, Finding, Severity, Verdict};
+use vipward_core::{AlarmName, Finding, Severity, Standing, Status, Verdict};
 
 use crate::clock::{MS, Nanos, SEC};
 use crate::coverage::Period;
@@ -47,6 +47,9 @@ impl World {
     }
 
     /// The node and group of each verdict that lacks its alarm, and how long that may last.
+    ///
+    /// EXEMPTION: I14. `voters-changing` reports the `AT RISK` of a node that is still joining. Reason: That node
+    /// cannot join until the change has ended, and the members do not count it as their standby.
     fn unreported_problems(&self) -> Vec<(usize, usize, Nanos)> {
         let running = (0..self.plan.voters()).filter_map(|node| {
             let (core, now) = self.core(node)?;
@@ -62,11 +65,21 @@ impl World {
         let mut alarms = running.iter().flat_map(|(_, status)| &status.alarms);
         let has_risk_alarm = alarms.any(|(name, ..)| reports_risk(*name));
 
+        let mut alarms = running.iter().flat_map(|(_, status)| &status.alarms);
+        let is_change_reported = alarms.any(|(name, ..)| *name == AlarmName::VotersChanging);
+        let awaits_change = |node: usize| {
+            let is_joining = |(it, status): &(usize, Status)| {
+                *it == node && status.standing == Standing::Joining
+            };
+            is_change_reported && running.iter().any(is_joining)
+        };
+
         let bound = |node: usize, verdict: &Verdict| {
             let config = &self.hosts[node].config;
             let balancers = config.members().filter_map(|it| config.priority(verdict.group, it));
             match verdict.finding {
                 Finding::Down(_) if !has_paged => Some(OUTAGE_BOUND),
+                Finding::AtRisk { .. } if awaits_change(node) => None,
                 Finding::AtRisk { .. } if !has_risk_alarm && balancers.count() > 1 => {
                     Some(RISK_BOUND)
                 }
