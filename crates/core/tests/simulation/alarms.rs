@@ -7,6 +7,8 @@ use crate::coverage::Period;
 use crate::observer::letter;
 use crate::world::World;
 
+/// The usual delay of `not-serving`.
+const OUTAGE_DELAY: Nanos = 15 * SEC;
 /// The longest delays of `not-serving` and `no-standby`, with a margin for slow clocks.
 const OUTAGE_BOUND: Nanos = 35 * SEC;
 const RISK_BOUND: Nanos = 130 * SEC;
@@ -110,9 +112,13 @@ impl World {
         self.adopt_violation(fork);
     }
 
+    /// EXEMPTION: I14. `not-serving` is not counted if one step of a move outlasts that alarm's delay. Reason: The VIP is
+    /// then on no node for that long, which is an outage of its own.
     pub(crate) fn check_one_page_since(&mut self, since: Nanos) {
+        let is_move_an_outage = self.plan.mix.cloud.profile.step > OUTAGE_DELAY;
         for node in 0..self.plan.voters() {
-            let pages = self.observer.pages_since(node, since);
+            let mut pages = self.observer.pages_since(node, since);
+            pages.retain(|name| !(is_move_an_outage && matches!(name, AlarmName::NotServing(_))));
             if pages.len() > 1 {
                 self.observer
                     .violate("I14", || format!("{} sent {pages:?} for one incident", letter(node)));
