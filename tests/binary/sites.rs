@@ -14,7 +14,7 @@ use std::process::Command;
 
 use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
-use crate::fixture::{Process, Ran, command, vipward_with, wait_until};
+use crate::fixture::{Process, Ran, command, http, serve, vipward_with, wait_until};
 
 const ENVIRONMENT: [(&str, &str); 2] =
     [("AWS_EC2_METADATA_DISABLED", "true"), ("PATH", "/usr/sbin:/usr/bin")];
@@ -515,6 +515,19 @@ fn the_probe_prefers_a_request_that_reaches_a_backend() {
                  server {{ listen 127.0.0.1:81; return 200; }}"
             ));
             node.assert_has(&node.init(LAN).0, &[expected]);
+        }
+    });
+}
+
+#[test]
+fn a_client_error_is_expected_only_if_the_load_balancer_cannot_have_sent_it() {
+    on_node(|node| {
+        serve("127.0.0.1:81".parse().unwrap(), |_| http(403, "", ""));
+        for (rule, status) in [("", r#"["200-499", 403]"#), ("deny 192.0.2.1;", r#"["200-499"]"#)] {
+            node.start_nginx(&format!(
+                "server {{ listen 80; {rule} location / {{ proxy_pass http://127.0.0.1:81; }} }}"
+            ));
+            node.assert_has(&node.init(LAN).1, &[&format!("status = {status}")]);
         }
     });
 }

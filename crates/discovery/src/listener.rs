@@ -84,6 +84,8 @@ pub struct Frontend {
     pub counts_requests: bool,
     /// Whether HAProxy may reject a client because of what a stick table has recorded about it.
     pub limits_clients: bool,
+    /// Whether a rule may answer a request for a backend with a client error, as a login or an access list does.
+    pub may_intercept: bool,
 }
 
 impl Frontend {

@@ -86,6 +86,11 @@ impl Probe {
     pub(super) fn describe(&self) -> String {
         let scope = match self.outcome {
             Outcome::Forwarded => "tests the VIP and the route to a backend".to_owned(),
+            Outcome::BackendError(status) => {
+                format!(
+                    "tests the VIP and the route to a backend, which answers with status {status}"
+                )
+            }
             Outcome::Passes => "tests the VIP; whether it reaches a backend is unknown".to_owned(),
             Outcome::Inconclusive(status) | Outcome::PlainRedirect(status) => {
                 format!("tests the VIP, but status {status} may not come from a backend")
@@ -117,6 +122,8 @@ enum Outcome {
     Forwarded,
     /// A success that may come from a cache, or whose route is unknown.
     Passes,
+    /// A client error that only a backend can have sent.
+    BackendError(u16),
     /// A redirect or a client error on a route to a backend. A rule of the load balancer may have caused it.
     Inconclusive(u16),
     /// Like `Inconclusive`, but a redirect without TLS is usually the load balancer's redirect to HTTPS.
@@ -147,6 +154,12 @@ impl Outcome {
             (&Err(Failure::Status(status @ 300..500)), Some(false)) => Self::LocalStatus(status),
             (&Err(Failure::Status(status @ 300..400)), _) if !request.is_https() => {
                 Self::PlainRedirect(status)
+            }
+            // The load balancer sends 400 for a wrong protocol, and 429 is a limit wherever it comes from.
+            (&Err(Failure::Status(status @ 401..429)), Some(true))
+                if !listener.frontend.may_intercept && !may_be_cached =>
+            {
+                Self::BackendError(status)
             }
             (&Err(Failure::Status(status @ 300..500)), _) => Self::Inconclusive(status),
             (Err(_), _) => return None,
@@ -287,6 +300,9 @@ fn test_request(mut request: Request, listener: &Listener, address: SocketAddr) 
         && request.status.is_empty()
     {
         request.status = vec![DEFAULT_STATUSES, status..=status];
+    } else if let Outcome::BackendError(status) = outcome {
+        // The daemon does not warn about a status that is listed singly.
+        request.status.push(status..=status);
     }
     Some(Probe { timeout, ..Probe::of(listener, request, outcome) })
 }

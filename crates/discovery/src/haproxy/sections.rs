@@ -30,6 +30,18 @@ const MAX_NAMES: usize = 16;
 /// Parts of the names of the samples that read a client's counters, such as `src_conn_rate`.
 const COUNTERS: [&str; 4] = ["_rate", "_cnt", "_cur", "_gpc"];
 
+/// The actions of a rule that let HAProxy choose a response's status.
+const INTERCEPTIONS: [&str; 6] = ["auth", "deny", "return", "set-status", "tarpit", "use-service"];
+
+fn may_intercept(words: &[&str]) -> bool {
+    match words {
+        ["http-request" | "http-response" | "http-after-response" | "stats", action, ..] => {
+            INTERCEPTIONS.contains(action) || action.starts_with("lua.")
+        }
+        _ => false,
+    }
+}
+
 /// The sections so far. The last one is the current one.
 #[derive(Default)]
 pub(super) struct Sections {
@@ -60,6 +72,7 @@ struct Section {
     tracks_requests: bool,
     /// Whether a rule reads a client's counters, which a different section may track.
     reads_counters: bool,
+    may_intercept: bool,
     has_status_page: bool,
     has_default_backend: bool,
     has_backend_rules: bool,
@@ -82,6 +95,7 @@ impl Sections {
         self.has_cache |= matches!(words, ["http-request", "cache-use", ..]);
         if let Some(section) = self.all.last_mut() {
             section.line(words, certificates);
+            section.may_intercept |= may_intercept(words);
             section.backends.line(words);
         }
     }
@@ -131,6 +145,7 @@ impl Sections {
                 frontend.limits_clients = self
                     .with_backends(section)
                     .any(|section| section.tracks_requests || section.reads_counters);
+                frontend.may_intercept = self.with_backends(section).any(|it| it.may_intercept);
                 listeners.push(bind);
             }
         }

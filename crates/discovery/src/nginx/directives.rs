@@ -56,6 +56,7 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
     let http = Arc::new(parser.http);
     for Declared { frontend, .. } in &mut parser.reader.declared {
         frontend.counts_requests = parser.limits_requests;
+        frontend.may_intercept = parser.may_intercept && frontend.protocol == Protocol::Http;
 
         let of_sites = frontend.sites.iter_mut().flat_map(|site| &mut site.routes);
         for routes in of_sites.chain(&mut frontend.default_routes) {
@@ -94,6 +95,24 @@ fn limited_port(arguments: &[String]) -> Option<u16> {
     }
 }
 
+/// Whether the directive can make nginx answer a request for a backend with a client error.
+fn may_intercept(name: &str, argument: &str) -> bool {
+    const PREFIXES: [&str; 6] =
+        ["access_by_", "auth_", "js_", "modsecurity", "rewrite", "secure_link"];
+    const NAMES: [&str; 6] = [
+        "deny",
+        "internal",
+        "limit_conn_status",
+        "limit_req_status",
+        "ssl_verify_client",
+        "try_files",
+    ];
+
+    NAMES.contains(&name)
+        || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || name == "return" && argument.starts_with('4')
+}
+
 struct Parser<'a> {
     /// The base of relative output paths.
     prefix: &'a Path,
@@ -106,6 +125,7 @@ struct Parser<'a> {
     /// The settings outside the `server` blocks.
     certificates: Certificates,
     limits_requests: bool,
+    may_intercept: bool,
     http: Block,
     upstreams: Upstreams,
     cookies: Cookies,
@@ -138,6 +158,7 @@ impl<'a> Parser<'a> {
             server: Server::default(),
             certificates: Certificates::default(),
             limits_requests: false,
+            may_intercept: false,
             http: Block::default(),
             upstreams: Upstreams::default(),
             cookies: Cookies::default(),
@@ -222,6 +243,7 @@ impl<'a> Parser<'a> {
                     Some("server" | "location") => self.server.routes.directive(name, arguments),
                     _ => {}
                 }
+                self.may_intercept |= may_intercept(name, first);
                 self.server.pools.extend(self.upstreams.directive(name, first));
                 self.output(name, first);
                 self.input(name, arguments);

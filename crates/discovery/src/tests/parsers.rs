@@ -119,6 +119,32 @@ fn the_ports_of_limited_http_backends_are_found() {
 }
 
 #[test]
+fn only_a_rule_of_the_load_balancer_may_intercept_a_request() {
+    for (rules, may_intercept) in [
+        ("", false),
+        ("http-request deny unless { src 10.0.0.0/8 }", true),
+        ("default_backend b\nbackend b\n http-request auth", true),
+        ("listen stats\n stats auth a:b", false),
+    ] {
+        let main = format!("frontend web\n bind :80\n {rules}");
+        let found = Tree::new(&[("main", &main)]).read_haproxy("main");
+        assert_eq!(found.declared[0].frontend.may_intercept, may_intercept, "{rules}");
+    }
+
+    for (rules, may_intercept) in [
+        ("location /old { return 301 /; }", false),
+        ("auth_basic site;", true),
+        ("if ($bot) { return 403; }", true),
+    ] {
+        let main = format!(
+            "http {{ server {{ listen 80; {rules} location / {{ proxy_pass http://a; }} }} }}"
+        );
+        let found = Tree::new(&[("main", &main)]).read_nginx("main");
+        assert_eq!(found.declared[0].frontend.may_intercept, may_intercept, "{rules}");
+    }
+}
+
+#[test]
 fn a_frontend_limits_clients_by_its_own_rules_or_those_of_a_backend() {
     for (rules, limits_clients) in [
         ("http-request deny if { src 192.0.2.1 } { src_port 1 }", false),
