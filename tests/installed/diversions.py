@@ -13,7 +13,7 @@ from cloud_site import ADDRESSES, run_cases  # noqa: E402
 from harness.catalogue import backend, sensitive  # noqa: E402
 from harness.catalogue.sites import CERTIFICATE, PRIVATE_KEY, SERVER_NAME  # noqa: E402
 from harness.network import nft  # noqa: E402
-from harness.site import CLIENT, Machine  # noqa: E402
+from harness.site import CLIENT, ROUTER, Machine  # noqa: E402
 from harness.waiting import require, wait  # noqa: E402
 from sensitive_sites import VIP, Site  # noqa: E402
 from visitors import Session, visiting  # noqa: E402
@@ -37,6 +37,7 @@ UPSTREAMS = {
         'proxy_pass https://application; proxy_http_version 1.1; proxy_set_header Connection "";',
     ),
 }
+ROUTE = "location / { proxy_pass http://application; }"
 # Far below the 15 s of an eviction and the 30 s of a move, but with room for a busy machine.
 RECOVERY_SECONDS = 8
 # One gRPC call that lasts, with messages that are as large as an error page.
@@ -142,17 +143,34 @@ def lasting_loss(site: Site) -> None:
     require(session.works(), "a WebSocket was cut")
 
 
-def local_application(site: Site) -> None:
-    """Each node runs the application, and restarts it in turn."""
+def named_server(site: Site) -> None:
+    """The name gets a new address while nginx keeps the old one, and the master then loses both."""
+
+    def write(address: str, machine: Machine) -> None:
+        machine.write("etc/hosts", f"127.0.0.1 localhost\n{address} app.example\n")
+        sensitive.write_nginx(machine, ["app.example:8080"], ["listen 80;", ROUTE])
+
+    install_application(site)
+    start(site, partial(write, APPLICATION))
+    write(ROUTER, site.master())
+    time.sleep(RECOVERY_SECONDS)
+    require(not diversion(site), "a changed name has caused a diversion")
+
+    block(site, "reject with tcp reset")
+    wait("the diversion", lambda: diversion(site) == "lost-pool")
+    wait("the VIP to be served", partial(sensitive.gets_page, VIP))
+
+
+def local_application(is_cached: bool, site: Site) -> None:
+    """Each node runs the application, and restarts it in turn. A cached site has no comparative check."""
 
     def write(machine: Machine) -> None:
         command = "/usr/bin/python3 -m http.server --bind 127.0.0.1 --directory /var/www/html 8080"
         unit = f"[Service]\nExecStart={command}\n[Install]\nWantedBy=multi-user.target\n"
         machine.write("etc/systemd/system/application.service", unit)
         machine.chroot("systemctl", "enable", "application")
-        sensitive.write_nginx(
-            machine, ["127.0.0.1:8080"], ["listen 80;", "location / { proxy_pass http://application; }"]
-        )
+        cache = "proxy_cache_path /var/lib/nginx/cache keys_zone=pages:1m; proxy_cache pages;\n" if is_cached else ""
+        sensitive.write_nginx(machine, ["127.0.0.1:8080"], ["listen 80;", ROUTE], cache)
 
     start(site, write)
     pages = site.pages()
@@ -185,7 +203,9 @@ CASES: dict[str, Callable[[Site], None]] = {
     "upstream-keep-alive": partial(lost_pool, "keep-alive", "drop"),
     "upstream-tls": partial(lost_pool, "tls", "reject with tcp reset"),
     "lasting-loss": lasting_loss,
-    "local-application": local_application,
+    "named-server": named_server,
+    "local-application": partial(local_application, False),
+    "cached-application": partial(local_application, True),
     "restart": restart,
 }
 

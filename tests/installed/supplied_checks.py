@@ -73,12 +73,11 @@ def frozen(site: Site) -> None:
 
 
 def lost_backend(site: Site) -> None:
-    """No handshake tests a server with a DNS name, and `init` sends no GET to a route that passes `Upgrade`."""
+    """No handshake tests a pool with a source address, and `init` sends no GET to a route that passes `Upgrade`."""
 
     def write(machine: Machine) -> None:
-        machine.write("etc/hosts", f"127.0.0.1 localhost\n{ROUTER} app.example\n")
-        directives = ["listen 80;", f"location / {{ proxy_pass http://application; {UPGRADE} }}"]
-        nginx([f"app.example:{backend.PORT}"], directives)(machine)
+        route = f"location / {{ proxy_pass http://application; proxy_bind 0.0.0.0; {UPGRADE} }}"
+        nginx([backend.ADDRESS], ["listen 80;", route])(machine)
 
     start(site, write)
     await_check(site, f"{GET}:upgrade")

@@ -16,7 +16,9 @@ pub type Pools = BTreeMap<String, Pool>;
 pub struct Pool {
     /// The servers that a handshake from this host tests faithfully.
     pub servers: Vec<SocketAddr>,
-    /// Whether there are further servers, such as those with a DNS name, a Unix socket or a special source address.
+    /// The host name and port of each server that has no fixed address.
+    pub named_servers: Vec<(String, u16)>,
+    /// Whether there are further servers, such as those with a variable, a Unix socket or a special source address.
     pub has_untestable_server: bool,
     /// Whether the kernel's counters do not show which client's traffic a server gets, because it has a Unix socket, or
     /// clients share its connections.
@@ -36,13 +38,40 @@ impl Pool {
         };
         let server = address.parse::<SocketAddr>().ok().or_else(with_default_port);
 
-        match server.filter(|server| !server.ip().is_unspecified() && server.port() != 0) {
-            Some(server) if self.servers.len() < MAX_SERVERS => self.servers.push(server),
-            Some(_) | None => self.has_untestable_server = true,
+        let has_room = self.servers.len() + self.named_servers.len() < MAX_SERVERS;
+        match (server, named_server(address, default_port)) {
+            (Some(server), _)
+                if has_room && !server.ip().is_unspecified() && server.port() != 0 =>
+            {
+                self.servers.push(server);
+            }
+            (None, Some(named)) if has_room => self.named_servers.push(named),
+            (Some(_) | None, _) => self.has_untestable_server = true,
         }
     }
 
-    pub(crate) fn untestable(&self) -> Self {
-        Self { servers: Vec::new(), has_untestable_server: true, ..*self }
+    /// Whether a handshake can test any of the servers.
+    #[must_use]
+    pub fn has_testable_server(&self) -> bool {
+        !self.servers.is_empty() || !self.named_servers.is_empty()
     }
+
+    pub(crate) fn untestable(&self) -> Self {
+        Self { has_untestable_server: true, hides_traffic: self.hides_traffic, ..Self::default() }
+    }
+}
+
+/// The host name and port in `address`, unless it has any other syntax.
+fn named_server(address: &str, default_port: Option<u16>) -> Option<(String, u16)> {
+    let (host, port) = match address.split_once(':') {
+        Some((host, port)) if port.bytes().all(|it| it.is_ascii_digit()) => {
+            (host, port.parse().ok()?)
+        }
+        Some(_) => return None,
+        None => (address, default_port?),
+    };
+
+    let is_name =
+        !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || ".-_".contains(it));
+    (is_name && port != 0).then(|| (host.to_owned(), port))
 }

@@ -77,7 +77,13 @@ impl Facts {
     /// may be a mistake on all nodes, and a local one may be a helper that runs on only one.
     pub(crate) fn justifies_leaving(&self, fact: &Fact, site_fails: bool) -> bool {
         let tests = self.tests.get(fact).filter(|_| matches!(fact, Fact::Pool(_)));
-        tests.is_some_and(|tests| site_fails || tests.has_ever_passed && !tests.scope.is_local)
+        tests.is_some_and(|tests| site_fails || tests.has_ever_passed && !tests.scope.may_be_helper)
+    }
+
+    /// Like [`Self::justifies_leaving`], but for a move, which the GET cannot justify if the pool has never worked.
+    pub(crate) fn justifies_move(&self, fact: &Fact, site_fails: bool) -> bool {
+        self.justifies_leaving(fact, site_fails)
+            && self.tests.get(fact).is_some_and(|tests| tests.has_ever_passed)
     }
 
     /// The group's facts that have failed both before and after a peer's pass.

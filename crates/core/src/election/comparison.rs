@@ -193,8 +193,10 @@ impl Group {
     #[fault(LostPoolIgnored = None)]
     fn pool_lost_against(&self, shared: &Shared, peer: NodeId) -> Option<CheckFailure> {
         let me = shared.config.me;
+        let site_fails =
+            self.comparative_checks(shared).any(|(_, check)| check.state == CheckState::Failing);
         let pool = shared.lost_facts(self.id).into_iter().find(|fact| {
-            shared.facts.justifies_leaving(fact, false)
+            shared.facts.justifies_move(fact, site_fails)
                 && !shared.facts.is_recovering_from_shared_outage(fact, shared.now)
                 && shared.fact_passed_at(peer, fact).is_some()
         })?;

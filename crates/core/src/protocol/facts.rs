@@ -45,8 +45,8 @@ pub enum Urgency {
 pub struct FactScope {
     /// The groups whose listeners have the port, or route to the pool.
     pub groups: Vec<GroupId>,
-    /// Whether the pool's servers are on the node itself.
-    pub is_local: bool,
+    /// Whether the pool is on the node itself, and may be a helper that runs on only one node.
+    pub may_be_helper: bool,
     /// Whether the site's GET is routed to the pool.
     pub is_main: bool,
 }

@@ -28,8 +28,8 @@ pub(crate) fn test(site: &mut Site, node: NodeId, passed: bool) {
 }
 
 /// The site's GET is routed to the pool.
-pub(crate) fn bridged_site(is_local: bool) -> Site {
-    site_with(&FactScope { groups: vec![WEB], is_local, is_main: true })
+pub(crate) fn bridged_site(may_be_helper: bool) -> Site {
+    site_with(&FactScope { groups: vec![WEB], may_be_helper, is_main: true })
 }
 
 fn site_with(scope: &FactScope) -> Site {
@@ -114,6 +114,21 @@ fn a_local_pool_diverts_only_if_the_site_fails_too() {
 
     site.steady(1, [Failed, Passed]);
     assert!(is_diverted(&site));
+}
+
+#[test]
+fn a_local_pool_moves_the_group_only_if_the_site_fails_too() {
+    // HAProxy's GET hangs if the pool drops packets, which does not move the group by itself.
+    for (outcome, moves) in [(Passed, vec![]), (RunOutcome::Queued, vec![B])] {
+        let mut site = bridged_site(true);
+        for _ in 0..40 {
+            [(A, false), (B, true)]
+                .into_iter()
+                .for_each(|(node, passed)| test(&mut site, node, passed));
+            site.steady(1, [outcome, Passed]);
+        }
+        assert_eq!(site.net.moves, moves, "{outcome:?}");
+    }
 }
 
 #[test]

@@ -27,8 +27,8 @@ fn facts_of(node: NodeId) -> Vec<Fact> {
 fn load(site: &mut Site, node: NodeId, facts: impl IntoIterator<Item = Fact>) {
     let with_scope = |fact: Fact| {
         let groups = Vec::from_iter((fact != pool("other-group")).then_some(WEB));
-        let is_local = fact == pool("local");
-        (fact, FactScope { groups, is_local, is_main: false })
+        let may_be_helper = fact == pool("local");
+        (fact, FactScope { groups, may_be_helper, is_main: false })
     };
     site.net.input(node, Input::Facts(Arc::new(facts.into_iter().map(with_scope).collect())));
 }

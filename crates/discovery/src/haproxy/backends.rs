@@ -43,7 +43,7 @@ impl Backends {
     /// The section's own pool, if it has servers.
     pub(super) fn pool(&self) -> Option<Pool> {
         let pool = if self.has_detour { self.servers.untestable() } else { self.servers.clone() };
-        (!self.servers.servers.is_empty() || self.servers.has_untestable_server).then_some(pool)
+        (self.servers.has_testable_server() || self.servers.has_untestable_server).then_some(pool)
     }
 
     /// Whether a rule can choose the backend `name`. An expression, such as a map's result, can choose any.

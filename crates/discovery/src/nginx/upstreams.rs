@@ -30,7 +30,10 @@ impl Upstreams {
         if let [address, options @ ..] = arguments
             && !options.iter().any(|option| option == "down")
         {
-            self.declared.entry(self.current.clone()).or_default().add(address, Some(HTTP_PORT));
+            // With `service`, the port comes from DNS too.
+            let has_service = options.iter().any(|option| option.starts_with("service="));
+            let default_port = (!has_service).then_some(HTTP_PORT);
+            self.declared.entry(self.current.clone()).or_default().add(address, default_port);
         }
     }
 

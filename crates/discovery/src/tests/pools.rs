@@ -6,7 +6,8 @@ use crate::reader::Reader;
 /// Each pool as `name=servers`, with `?` if it has a server that cannot be tested.
 fn pools(found: &Reader) -> Vec<String> {
     let described = found.pools.iter().map(|(name, pool)| {
-        let servers: Vec<_> = pool.servers.iter().map(ToString::to_string).collect();
+        let named = pool.named_servers.iter().map(|(host, port)| format!("{host}:{port}"));
+        let servers: Vec<_> = pool.servers.iter().map(ToString::to_string).chain(named).collect();
         format!("{name}={}{}", servers.join(","), if pool.has_untestable_server { "?" } else { "" })
     });
     described.collect()
@@ -26,7 +27,8 @@ fn nginx_has_a_pool_for_each_upstream_and_each_direct_address() {
             location /c { grpc_pass grpc://[fd00::1]:9000; }
             location /d { proxy_pass http://api.example; }
         }
-        upstream app { server 10.0.0.1; server 10.0.0.2:81 backup; server 10.0.0.3 down; server app.example; }
+        upstream app { server 10.0.0.1; server 10.0.0.2:81 backup; server 10.0.0.3 down; server app.example;
+            server app.example service=http resolve; }
     }
     stream { server { listen 3306; proxy_pass db; } upstream db { server 10.0.0.5:3306; } }";
     let found = Tree::new(&[("main", main)]).read_nginx("main");
@@ -35,8 +37,8 @@ fn nginx_has_a_pool_for_each_upstream_and_each_direct_address() {
         "$variable=?",
         "10.0.0.4=10.0.0.4:443",
         "[fd00::1]:9000=[fd00::1]:9000",
-        "api.example=?",
-        "app=10.0.0.1:80,10.0.0.2:81?",
+        "api.example=api.example:80",
+        "app=10.0.0.1:80,10.0.0.2:81,app.example:80?",
         "db=10.0.0.5:3306",
         "unix:/run/php=?",
     ];
@@ -46,7 +48,7 @@ fn nginx_has_a_pool_for_each_upstream_and_each_direct_address() {
 
     let bound = main.replace("http {", "http { proxy_bind 10.0.1.9;");
     let found = Tree::new(&[("main", &bound)]).read_nginx("main");
-    assert!(found.pools.values().all(|pool| pool.servers.is_empty()));
+    assert!(found.pools.values().all(|pool| !pool.has_testable_server()));
 }
 
 #[test]
@@ -55,12 +57,13 @@ fn haproxy_has_a_pool_for_each_section_with_servers() {
         frontend mapped\n bind :81\n use_backend %[path,map(/routes)]
         listen db\n bind :5432\n server a fd00::1:5432\n server b 10.0.0.9
         backend app\n server a 10.0.0.1:80 check\n server b ipv4@10.0.0.2:80 backup\n server c 10.0.0.3:80 disabled
-        backend api\n server-template a 5 api.example:80
+        backend api\n server-template a 5 api.example:80\n server b api_1:81\n server c api_2:+1
         backend transparent\n source 0.0.0.0 usesrc clientip\n server a 10.0.0.4:80
         peers others\n server a 10.0.0.5:10000";
     let found = Tree::new(&[("main", main)]).read_haproxy("main");
 
-    let expected = ["api=?", "app=10.0.0.1:80,10.0.0.2:80", "db=[fd00::1]:5432?", "transparent=?"];
+    let expected =
+        ["api=api_1:81?", "app=10.0.0.1:80,10.0.0.2:80", "db=[fd00::1]:5432?", "transparent=?"];
     assert_eq!(pools(&found), expected);
     assert_eq!((routed(&found, 0), routed(&found, 1).len()), (vec!["api", "app"], 4));
     assert_eq!(found.declared[2].frontend.pool_of("any.example", "/"), Some("db"));

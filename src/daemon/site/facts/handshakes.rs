@@ -12,6 +12,7 @@ use vipward_discovery::Pool;
 use vipward_host::site::is_local_error;
 use vipward_sys::socket::knock;
 
+use super::names::Names;
 use super::traffic::Traffic;
 
 /// The limit on a node's handshakes per second.
@@ -27,6 +28,7 @@ pub(super) struct Handshakes {
     /// When the next handshake may begin.
     next: Arc<Mutex<Instant>>,
     traffic: Arc<Traffic>,
+    names: Names,
 }
 
 /// The result of testing a pool.
@@ -39,7 +41,11 @@ pub(super) enum Reachability {
 
 impl Handshakes {
     pub(super) fn new() -> Self {
-        Self { next: Arc::new(Mutex::new(Instant::now())), traffic: Arc::default() }
+        Self {
+            next: Arc::new(Mutex::new(Instant::now())),
+            traffic: Arc::default(),
+            names: Names::new(),
+        }
     }
 
     /// Like [`Self::test`], but a server that is still sending data is not lost. Its accept queue may merely be full.
@@ -50,10 +56,30 @@ impl Handshakes {
         if is_busy { Reachability::Unknown } else { result }
     }
 
-    /// Tries the servers until one responds, beginning with the first.
+    /// Tries the known addresses. If none responds, a name may have new ones, so the names are looked up only then.
     pub(super) async fn test(&self, pool: &Pool) -> Reachability {
-        let Some((first, others)) = pool.servers.split_first() else {
-            return Reachability::Unknown;
+        let known = self.try_servers(&pool.servers).await;
+        if let Reachability::Reached(_) = known {
+            return known;
+        }
+
+        let (mut addresses, are_all_resolved) = self.names.resolve(&pool.named_servers).await;
+        addresses.retain(|address| !pool.servers.contains(address));
+        let is_complete =
+            known == Reachability::Unreachable && are_all_resolved && !pool.has_untestable_server;
+
+        match self.try_servers(&addresses).await {
+            Reachability::Unreachable if !is_complete => Reachability::Unknown,
+            result @ (Reachability::Reached(_)
+            | Reachability::Unreachable
+            | Reachability::Unknown) => result,
+        }
+    }
+
+    /// Tries the servers until one responds, beginning with the first.
+    async fn try_servers(&self, servers: &[SocketAddr]) -> Reachability {
+        let Some((first, others)) = servers.split_first() else {
+            return Reachability::Unreachable;
         };
         self.await_turn().await;
 
@@ -67,7 +93,7 @@ impl Handshakes {
         let mut attempts: FuturesUnordered<_> =
             [first].into_iter().chain(others).copied().map(attempt).collect();
 
-        let mut is_unknown = pool.has_untestable_server;
+        let mut is_unknown = false;
         while let Some((server, result)) = attempts.next().await {
             match result {
                 Ok(Ok(())) => return Reachability::Reached(server),
@@ -106,6 +132,24 @@ mod tests {
             (vec![closed], true, Unknown),
         ] {
             let pool = Pool { servers, has_untestable_server, ..Pool::default() };
+            assert_eq!(Handshakes::new().test(&pool).await, expected, "{pool:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_named_server_is_tested_at_its_current_address() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (open, closed) = (listener.local_addr().unwrap(), reserve_port());
+
+        // An address resolves to itself, and an empty name to nothing, without a DNS server.
+        for (earlier, host, port, expected) in [
+            (vec![], "127.0.0.1".to_owned(), open.port(), Reached(open)),
+            (vec![closed], "127.0.0.1".to_owned(), open.port(), Reached(open)),
+            (vec![], closed.ip().to_string(), closed.port(), Unreachable),
+            (vec![closed], String::new(), open.port(), Unknown),
+        ] {
+            let pool =
+                Pool { servers: earlier, named_servers: vec![(host, port)], ..Pool::default() };
             assert_eq!(Handshakes::new().test(&pool).await, expected, "{pool:?}");
         }
     }

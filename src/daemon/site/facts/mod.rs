@@ -5,6 +5,7 @@
 //! ```
 
 mod handshakes;
+mod names;
 mod plan;
 mod schedule;
 mod traffic;
@@ -322,7 +323,7 @@ impl FactWatch {
         Summary {
             requested: self.requested,
             pending: self.schedule.untested_since(self.requested).count(),
-            untestable: self.plan.untestable.len(),
+            untestable: self.plan.untestable.len() + self.schedule.count_unresolved(),
             broken_pools: broken_pools.collect(),
             added_names: self.changes.names.clone(),
             removed_ports: self.changes.removed_ports.iter().map(u16::to_string).collect(),

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use vipward_config::{CheckKind, Config, Group};
 use vipward_core::{CheckEffect, Fact, FactScope, GroupId, NodeId};
-use vipward_discovery::{Balancer, Listener, Pool, Purpose};
+use vipward_discovery::{Balancer, Frontend, Listener, Pool, Purpose};
 use vipward_sys::terminal::printable;
 
 use crate::site::destinations;
@@ -50,6 +50,11 @@ impl Plan {
             let listeners = client_listeners(balancer, &destinations(config, group, me));
             plan.add_ports(config, me, (id, group), &listeners);
 
+            let has_get = config.checks_of(me).any(|check| {
+                check.effect == CheckEffect::Comparative
+                    && (check.groups.is_empty() || check.groups.contains(&id))
+            });
+
             for Listener { frontend, address } in listeners {
                 plan.ports.insert(address.port());
                 plan.names.extend(frontend.sites.iter().map(|site| site.name.clone()));
@@ -60,6 +65,13 @@ impl Plan {
                         .get(name)
                         .filter(|_| is_loaded && !balancer.has_own_network());
                     plan.add_pool(name, pool, id, local);
+                }
+
+                // Without a GET that could confirm its loss, the pool of a front page is taken for the site itself.
+                for name in front_pools(frontend).filter(|_| !has_get) {
+                    plan.tests
+                        .entry(pool_fact(name))
+                        .and_modify(|test| test.scope.may_be_helper = false);
                 }
             }
         }
@@ -73,7 +85,8 @@ impl Plan {
     }
 
     fn add_pool(&mut self, name: &str, pool: Option<&Pool>, group: GroupId, local: &[IpAddr]) {
-        let testable = pool.filter(|pool| !pool.servers.is_empty() && name.len() <= MAX_NAME_BYTES);
+        let testable =
+            pool.filter(|pool| pool.has_testable_server() && name.len() <= MAX_NAME_BYTES);
         let Some(pool) = testable else {
             self.untestable.insert(pool_fact(name));
             return;
@@ -81,7 +94,13 @@ impl Plan {
 
         let is_local =
             |server: &SocketAddr| server.ip().is_loopback() || local.contains(&server.ip());
-        self.add(pool_fact(name), pool, group, pool.servers.iter().all(is_local));
+        let has_local_names = pool.named_servers.iter().all(|(host, _)| host == "localhost");
+        self.add(
+            pool_fact(name),
+            pool,
+            group,
+            has_local_names && pool.servers.iter().all(is_local),
+        );
     }
 
     /// A peer can be asked only about a port that is open on all of its addresses, because it lacks the VIP.
@@ -120,8 +139,8 @@ impl Plan {
         self.untestable.retain(|fact| !self.tests.contains_key(fact));
     }
 
-    fn add(&mut self, fact: Fact, pool: &Pool, group: GroupId, is_local: bool) {
-        let scope = FactScope { groups: Vec::new(), is_local, is_main: false };
+    fn add(&mut self, fact: Fact, pool: &Pool, group: GroupId, may_be_helper: bool) {
+        let scope = FactScope { groups: Vec::new(), may_be_helper, is_main: false };
         let test = self.tests.entry(fact).or_insert_with(|| Test { scope, pool: pool.clone() });
         if !test.scope.groups.contains(&group) {
             test.scope.groups.push(group);
@@ -141,6 +160,12 @@ fn client_listeners<'a>(balancer: &'a Balancer, destinations: &[IpAddr]) -> Vec<
             && destinations.iter().any(|ip| listener.accepts(*ip))
     };
     balancer.all_listeners().filter(has_clients).collect()
+}
+
+/// The pools to which the frontend's servers pass a request for `/`.
+fn front_pools(frontend: &Frontend) -> impl Iterator<Item = &str> {
+    let hosts = frontend.sites.iter().map(|site| site.name.as_str()).chain([""]);
+    hosts.filter_map(|host| frontend.pool_of(host, "/"))
 }
 
 /// The pools to which the comparative checks are routed.

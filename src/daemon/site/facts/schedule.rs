@@ -1,6 +1,7 @@
 //! Decides which facts to test next: slowly while the nodes agree, and every second while they may not. Has no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use vipward_core::{Fact, Timestamp};
@@ -29,9 +30,22 @@ struct Entry {
     /// When the last finished test began.
     tested_at: Option<Timestamp>,
     failing_since: Option<Timestamp>,
+    /// The address at which a named server has last responded. It is also among the servers of `test`.
+    resolved: Option<SocketAddr>,
 }
 
 impl Entry {
+    /// Makes the next test begin with the server that has responded.
+    fn prefer(&mut self, server: SocketAddr) {
+        let servers = &mut self.test.pool.servers;
+        if !servers.contains(&server) {
+            let earlier = self.resolved.replace(server);
+            servers.retain(|other| Some(*other) != earlier);
+            servers.push(server);
+        }
+        servers.sort_by_key(|other| *other != server);
+    }
+
     fn is_urgent(&self, now: Timestamp) -> bool {
         self.failing_since
             .map_or(self.test.scope.is_main, |since| now.since(since) < FAILURE_INTERVAL)
@@ -54,6 +68,7 @@ impl Schedule {
             is_running: false,
             tested_at: None,
             failing_since: None,
+            resolved: None,
         };
         Self {
             entries: plan.tests.iter().map(|(fact, test)| (fact.clone(), entry(test))).collect(),
@@ -112,10 +127,17 @@ impl Schedule {
         entry.failing_since =
             (result == Reachability::Unreachable).then(|| entry.failing_since.unwrap_or(began));
 
-        // The next test begins with the server that has responded.
         if let Reachability::Reached(server) = result {
-            entry.test.pool.servers.sort_by_key(|other| *other != server);
+            entry.prefer(server);
         }
+    }
+
+    /// The number of tested pools that have only names, none of which has led to a result.
+    pub(super) fn count_unresolved(&self) -> usize {
+        let tested = self.entries.values().filter(|entry| entry.tested_at.is_some());
+        tested
+            .filter(|entry| entry.test.pool.servers.is_empty() && entry.failing_since.is_none())
+            .count()
     }
 
     /// The facts whose last test began before `time`.
@@ -170,6 +192,22 @@ mod tests {
         let counts = test_counts(2_000, 120, reached);
         assert_eq!(counts[..2], [120, 120]);
         assert!(!counts.contains(&0) && counts.iter().sum::<usize>() == 120 * 20);
+    }
+
+    #[test]
+    fn only_the_latest_address_of_a_name_is_remembered() {
+        let [fixed, old, new] = [1, 2, 3].map(|host| SocketAddr::from(([10, 0, 0, host], 80)));
+        let test = Test {
+            scope: FactScope::default(),
+            pool: Pool { servers: vec![fixed], ..Pool::default() },
+        };
+        let mut schedule =
+            Schedule::new(&Plan { tests: [(pool(0), test)].into(), ..Plan::default() });
+
+        for server in [old, new] {
+            schedule.finish(&pool(0), Timestamp::default(), Reachability::Reached(server));
+        }
+        assert_eq!(schedule.entries[&pool(0)].test.pool.servers, [new, fixed]);
     }
 
     #[test]
