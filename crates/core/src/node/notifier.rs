@@ -83,6 +83,10 @@ impl Notifier {
         pages.map(|(_, report)| report.ended_at.unwrap_or(report.at)).max()
     }
 
+    fn is_incident_recent(&self, now: Timestamp) -> bool {
+        self.incident_changed_at().is_some_and(|at| now.since(at) < INCIDENT_SPREAD)
+    }
+
     fn note_ends(&mut self, shared: &Shared) {
         let is_active = |name: &AlarmName| shared.alarms.contains_key(name);
         for (name, report) in &mut self.reported {
@@ -90,7 +94,11 @@ impl Notifier {
         }
 
         let has_incident = self.incident_changed_at().is_some();
-        self.further_pages.retain(|name| has_incident && is_active(name));
+        let is_recent = self.is_incident_recent(shared.now);
+        // A page that has become a ticket may be a page again in a moment.
+        let may_return =
+            |name: &AlarmName| is_recent && name.other_severities().any(|it| is_active(&it));
+        self.further_pages.retain(|name| has_incident && (is_active(name) || may_return(name)));
         self.quiet_tickets.retain(|name, _| is_active(name));
     }
 
@@ -153,8 +161,7 @@ impl Notifier {
     /// of its group hides it. A stopping daemon reports no end, because it loses its alarms together with its role.
     #[fault(PageEndsBeforeIncident: incident_lasts = false)]
     fn take_ended(&mut self, shared: &Shared) -> Vec<(AlarmName, Report)> {
-        let is_recent =
-            self.incident_changed_at().is_some_and(|at| shared.now.since(at) < INCIDENT_SPREAD);
+        let is_recent = self.is_incident_recent(shared.now);
         let may_become_page =
             |name: &AlarmName| is_page(*name) || name.other_severities().any(is_page);
         let incident_lasts = !self.further_pages.is_empty()

@@ -159,6 +159,19 @@ fn deployment_while_the_standby_recovers_from_a_shared_outage_causes_no_second_p
 }
 
 #[test]
+fn further_page_that_is_briefly_a_ticket_stays_part_of_the_incident() {
+    let mut site = Site::new();
+    site.steady(60, [Failed, Failed]);
+    site.steady(25, [Passed, Failed]);
+    for on in [true, false] {
+        maintain(&mut site.net, on);
+        site.steady(25, [Passed, Failed]);
+    }
+    assert_eq!(site.net.alarms(A), [AlarmName::NoStandby(WEB, Severity::Page)]);
+    assert_eq!(chat(&site.net, A), ["page not-serving"]);
+}
+
+#[test]
 fn certificate_port_or_other_pool_is_a_ticket_on_either_node() {
     for (on_master, on_standby) in [(Valid, Wrong), (Wrong, Valid)] {
         let mut site = with_handshakes(Some(on_master), Some(on_standby));
