@@ -44,7 +44,7 @@ impl Subject<'_> {
             Err(reason) => {
                 self.warn(&format!(
                     "the comparative check was omitted, because {reason}. Unless the daemon finds a suitable page, a \
-                     master that returns only errors keeps the VIP (docs/reference/checks.md#supplied-checks)"
+                     master keeps the VIP if its backends are reachable but return only errors (docs/reference/checks.md#supplied-checks)"
                 ));
                 None
             }

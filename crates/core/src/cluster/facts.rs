@@ -254,10 +254,18 @@ impl Shared {
 
     /// The facts on which the nodes disagree, or that a peer wants to have tested.
     pub(crate) fn disputed_facts(&self) -> BTreeMap<Fact, Urgency> {
-        let soon = self.contradicted_facts().into_iter().map(|fact| (fact, Urgency::Soon));
+        let soon = self.contradicted_facts().into_iter().chain(self.pools_diverted_by_peers());
+        let soon = soon.map(|fact| (fact, Urgency::Soon));
         let now = self.facts.questioned.keys().chain(self.facts.answered.keys());
         soon.chain(now.chain(self.awaited_ports()).map(|fact| (fact.clone(), Urgency::Now)))
             .collect()
+    }
+
+    /// The pools whose clients this node may be serving for a peer, even if that peer reaches them again.
+    fn pools_diverted_by_peers(&self) -> impl Iterator<Item = Fact> {
+        let beats = self.other_balancers().filter_map(|peer| self.live_beat(peer));
+        let groups = beats.flat_map(|beat| &beat.groups);
+        groups.filter_map(|group| group.comparison.diverted_pool.clone()).map(Fact::Pool)
     }
 
     /// The ports of the peers on which `vipward wait` is running.

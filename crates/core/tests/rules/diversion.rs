@@ -165,6 +165,18 @@ fn a_pool_that_the_get_does_not_use_must_pass_for_ten_seconds_in_a_row() {
 }
 
 #[test]
+fn the_standby_keeps_testing_a_recovered_pool_until_the_diversion_ends() {
+    let mut site = site_with(&FactScope { groups: vec![WEB], ..FactScope::default() });
+    lose_pool(&mut site);
+    run(&mut site, 3, [(true, true), (true, true)]);
+    assert!(is_diverted(&site));
+    assert_eq!(site.net.disputed_facts(B), [pool()]);
+
+    run(&mut site, 9, [(true, true), (true, true)]);
+    assert_eq!((reason(&site.net), site.net.disputed_facts(B)), (None, vec![]));
+}
+
+#[test]
 fn a_diversion_ends_when_the_standby_fails_too() {
     for (standby, seconds) in [((false, true), 1), ((true, false), 4)] {
         let mut site = bridged_site(false);

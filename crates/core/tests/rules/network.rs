@@ -643,6 +643,10 @@ impl Net {
         Some(node.status(self.now).groups.remove(0))
     }
 
+    pub(crate) fn disputed_facts(&self, id: NodeId) -> Vec<Fact> {
+        self.hosts[id.index()].node.as_ref().unwrap().disputed_facts().into_keys().collect()
+    }
+
     pub(crate) fn masters(&self) -> Vec<NodeId> {
         let is_master =
             |id: &NodeId| self.status(*id).is_some_and(|it| it.role == RoleName::Master);
