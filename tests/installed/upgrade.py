@@ -11,6 +11,7 @@ import shutil
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from cloud_site import CloudSite, run_cases  # noqa: E402
@@ -54,14 +55,14 @@ def start_previous_release(site: CloudSite) -> None:
     wait("each VIP to be served", lambda: all(map(sensitive.gets_page, site.vips)))
 
 
-def pages(site: CloudSite) -> list[dict]:
+def pages(site: CloudSite) -> list[dict[str, Any]]:
     logs = [machine.shell("vipward events --json") for machine in site.machines.values()]
     events = [json.loads(line) for log in logs for line in log.splitlines()]
     return [event for event in events if event["event"] == "alarm-raised" and event["severity"] == "page"]
 
 
 def version(machine: Machine) -> str:
-    return json.loads(machine.inside("vipward", "status", "--json"))["version"]
+    return str(json.loads(machine.inside("vipward", "status", "--json"))["version"])
 
 
 def upgrade(machine: Machine) -> None:
