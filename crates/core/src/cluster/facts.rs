@@ -80,7 +80,7 @@ impl Facts {
         tests.is_some_and(|tests| site_fails || tests.has_ever_passed && !tests.scope.may_be_helper)
     }
 
-    /// Like [`Self::justifies_leaving`], but for a move, which the GET cannot justify if the pool has never worked.
+    /// Whether the loss of `fact` justifies moving the VIPs. Unlike a diversion, a move requires that the pool has passed before.
     pub(crate) fn justifies_move(&self, fact: &Fact, site_fails: bool) -> bool {
         self.justifies_leaving(fact, site_fails)
             && self.tests.get(fact).is_some_and(|tests| tests.has_ever_passed)

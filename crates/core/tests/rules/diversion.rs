@@ -118,7 +118,7 @@ fn a_local_pool_diverts_only_if_the_site_fails_too() {
 
 #[test]
 fn a_local_pool_moves_the_group_only_if_the_site_fails_too() {
-    // HAProxy's GET hangs if the pool drops packets, which does not move the group by itself.
+    // If the pool drops packets, a request to HAProxy times out. That timeout alone does not move the group.
     for (outcome, moves) in [(Passed, vec![]), (RunOutcome::Queued, vec![B])] {
         let mut site = bridged_site(true);
         for _ in 0..40 {
