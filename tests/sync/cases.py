@@ -342,6 +342,8 @@ def wait_accepts_an_unloaded_acl_only_on_request(cluster: Cluster) -> None:
     cluster.run("vipward wait --timeout 30s --allow-unloaded")
     cluster.run("vipward wait --timeout 0s", "blocked.acl", "journalctl -u haproxy", succeeds=False)
 
+    cluster.run("sed -i /203.0.113.2/d /etc/haproxy/blocked.acl; vipward wait --timeout 30s")
+
 
 def a_node_that_joins_with_pull_repairs_itself(cluster: Cluster) -> None:
     # A new node has no state. The old state would protect the edits of the previous cases from the repair.
@@ -402,6 +404,7 @@ def reaching_maxconn_on_a_port_from_the_environment_causes_no_failover(cluster: 
 
 
 def the_environment_file_is_compared_but_not_transmitted(cluster: Cluster) -> None:
+    require(cluster.status()["reference"]["consistent"], "the nodes differ before the change")
     cluster.master.shell("echo TOKEN=secret >>/etc/default/haproxy")
     wait("the drift", lambda: cluster.status()["reference"]["consistent"] is False)
 
