@@ -105,7 +105,8 @@ impl Dialogue<'_> {
                 values::elastic_ip(text).map(|vip| args.vips = vec![vip])
             })?;
         } else if self.args.vips.is_empty() {
-            self.ask(&format!("VIPs, separated by spaces ({VIP_FORMS})"), None, |args, text| {
+            let question = format!("A VIP is {VIP_FORMS}.\nVIPs, separated by spaces");
+            self.ask(&question, None, |args, text| {
                 let text = text.split(',').map(str::trim).collect::<Vec<_>>().join(",");
                 args.vips = text.split_whitespace().map(Vip::from_str).collect::<Result<_, _>>()?;
                 Ok(())
