@@ -247,6 +247,8 @@ def a_live_site_becomes_a_pair_in_five_commands(lab):
         refused = [sample for sample in site.client.samples(stopped) if not sample.server and not sample.is_cut]
         demand(not refused, f"stopping nginx has refused {refused[:3]}")
         require_output("requests", watched[0])
+        # The process check fails first. The guide shows the status once the port check has failed too.
+        wait_until("lb-a's port check fails", lambda: "nginx-port" in site.status("lb-b"))
         require_output("lb-b serves", site.type_in("lb-b", command("vipward status")))
 
         site.type_in("lb-a", command("start nginx"))
