@@ -75,7 +75,9 @@ def disadvantages(seamless: Experience, plain: Experience) -> list[str]:
 def status_errors(history: History) -> list[str]:
     """Until the cloud has moved the VIP, a response from the standby can only have come through the bridge."""
     moved = min((at for at, _ in history.moves("web")), default=history.end)
-    by_standby = [it for samples in history.requests.values() for it in samples if it.server == STANDBY]
+    # An Elastic IP arrives at the master's own address, so the requests that inspect that address are bridged too.
+    clients = [*history.requests.values(), history.inspections[MASTER]]
+    by_standby = [it for samples in clients for it in samples if it.server == STANDBY]
 
     at_least = sum(it.ended < moved for it in by_standby)
     at_most = len(by_standby) + sum(len(sessions) for sessions in history.sessions.values())
