@@ -130,7 +130,8 @@ fn a_long_question_is_wrapped_between_words() {
     let asked = questions_for(&options, &HostFacts::default(), "announced=10.0.1.60\nnginx\n");
 
     let first = asked.split_inclusive(": ").next().unwrap();
-    assert!(first.starts_with("VIPs") && first.lines().all(|line| line.len() <= 80), "{first}");
+    assert!(first.lines().all(|line| line.len() <= 80), "{first}");
+    assert!(first.ends_with("\nVIPs, separated by spaces: "), "{first}");
 }
 
 #[test]
