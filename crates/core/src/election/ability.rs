@@ -163,9 +163,9 @@ impl Group {
 
     /// Whether a failover for this VIP would disturb the clients of other VIPs, although this one has never had any
     /// (rule: first claim).
-    fn is_unused_beside_others(&self, shared: &Shared, id: AddressId) -> bool {
+    fn is_unused_beside_others(&self, shared: &Shared, id: AddressId, is_here: bool) -> bool {
         let is_unused = |id| shared.is_unserved_addition((self.id, id));
-        let has_clients = |other| !is_unused(other) && !self.claim_fails(shared, other);
+        let has_clients = |other| !is_unused(other) && !self.ownership.claim_fails(other, is_here);
         is_unused(id) && self.ownership.in_service().any(has_clients)
     }
 
@@ -180,19 +180,19 @@ impl Group {
         owners.all(|owner| owner == Some(first)).then_some(first)
     }
 
-    #[fault(FailedReadsMoveOwner: is_here = false)]
-    fn claim_fails(&self, shared: &Shared, id: AddressId) -> bool {
+    /// Whether all load balancers last saw the group's VIPs on this node (rule: last known owner).
+    #[fault(FailedReadsMoveOwner = false)]
+    fn is_last_known_owner(&self, shared: &Shared) -> bool {
         let me = shared.config.me;
-        let is_here =
-            self.ownership.was_last_seen_at(me) && self.owner_seen_by_peers(shared) == Some(me);
-        self.ownership.claim_fails(id, is_here)
+        self.ownership.was_last_seen_at(me) && self.owner_seen_by_peers(shared) == Some(me)
     }
 
-    fn problem(&self, shared: &Shared, id: AddressId) -> Option<Problem> {
+    /// The caller computes `is_here` once for all VIPs, because [`Self::is_last_known_owner`] examines each of them.
+    fn problem(&self, shared: &Shared, id: AddressId, is_here: bool) -> Option<Problem> {
         let claim_fails = || {
-            let fails = self.claim_fails(shared, id)
+            let fails = self.ownership.claim_fails(id, is_here)
                 || self.ownership.reads_fail(id) && self.is_disputed(shared);
-            fails && !self.is_unused_beside_others(shared, id)
+            fails && !self.is_unused_beside_others(shared, id, is_here)
         };
         let remembered = || self.ability.failed_attempt.as_ref()?.problems.get(&id).cloned();
         (self.kernel.interface_problem(id).map(Problem::Interface))
@@ -296,9 +296,10 @@ impl Group {
         self.ability.has_lost_link =
             self.ownership.in_service().any(|id| shared.has_lost_link((self.id, id)));
 
+        let is_here = self.is_last_known_owner(shared);
         let ids = self.ownership.in_service();
         let problems: BTreeMap<_, _> =
-            ids.filter_map(|id| Some((id, self.problem(shared, id)?))).collect();
+            ids.filter_map(|id| Some((id, self.problem(shared, id, is_here)?))).collect();
         let is_missing_vip = matches!(self.role, Role::Master(_)) && !self.has_vips_configured();
         let mut changed = problems.len() != self.ability.problems.len()
             || is_missing_vip != self.ability.is_missing_vip && self.ownership.holds_all();
