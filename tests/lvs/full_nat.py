@@ -4,6 +4,7 @@ The command gains only `--endpoint-url`, and its file only the tests' paths and 
 """
 
 import contextlib
+import functools
 import http.client
 import re
 import socket
@@ -36,10 +37,10 @@ mkdir /etc/vipward
 """
 
 
-def execute(name, script, options=""):
+def execute(name, script, options="", binary=BINARY):
     """Runs commands on a node, and appends the options to each `vipward`."""
     environment = " ".join(f"{key}={value}" for key, value in NODE_ENVIRONMENT.items())
-    return guide.execute(name, f'vipward() {{ {environment} "{BINARY}" "$@" {options}; }}\n{script}')
+    return guide.execute(name, f'vipward() {{ {environment} "{binary}" "$@" {options}; }}\n{script}')
 
 
 class FirstCommand(Vpc):
@@ -68,15 +69,16 @@ class FirstCommand(Vpc):
         network.run("nft", "flush ruleset")
 
     def text(self):
-        instructions = execute("lb-a", INSTALLATION + guide.block("LVS", "sh"), f"--endpoint-url {ENDPOINT} 2>&1")
+        install = functools.partial(execute, binary=self.init_binary)
+        instructions = install("lb-a", INSTALLATION + guide.block("LVS", "sh"), f"--endpoint-url {ENDPOINT} 2>&1")
         (self.directory / "init.txt").write_text(instructions, encoding="utf-8")
         demand("allowlists" in instructions, f"init does not state the price of full NAT: {instructions}")
         self.allowed = firewall.listed(instructions)
 
-        token = execute("lb-a", "vipward init --print-token").strip()
+        token = install("lb-a", "vipward init --print-token").strip()
         for name in VOTERS[1:]:
             # `--start` would wait for the daemon, which the test starts later.
-            execute(name, f"{INSTALLATION}echo '{token}' | vipward init --join")
+            install(name, f"{INSTALLATION}echo '{token}' | vipward init --join")
         guide.boot("lb-b")
         return (guide.etc("lb-a") / "vipward/vipward.toml").read_text(encoding="utf-8") + self.test_settings()
 
@@ -197,6 +199,20 @@ def the_daemons_restart(cluster):
         cluster.operate(name, "wait")
         demand(before and translation(name) == before, f"the restart changed the rules of {name}")
         cluster.wait_served(cluster.servers)
+
+
+def downloads_survive_a_restart_that_keeps_the_role(cluster):
+    """The guest has no systemd, so `on_stop` requests what a restart job does by default."""
+    cluster.roll_out(lambda text: text.replace('restart_grace = "1s"', 'restart_grace = "2m"\non_stop = "hold"'))
+    master = cluster[cluster.master()]
+
+    with PausedDownloads(cluster) as downloads:
+        master.daemon.stop()
+        cluster.require_served(cluster.servers)
+        master.start()
+        cluster.operate(master.name, "wait")
+        downloads.finish()
+    demand(cluster.master() == master.name, "the restart moved the VIP")
 
 
 @contextlib.contextmanager
@@ -324,6 +340,7 @@ TESTS = {
         the_daemons_restart,
         both_directors_reboot,
         both_ports_are_served,
+        downloads_survive_a_restart_that_keeps_the_role,
     ),
     "full NAT: UDP works, and the status reports each outage": scenario(
         FirstCommand,

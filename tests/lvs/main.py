@@ -26,6 +26,7 @@ import returning
 import suspension
 import synchronization
 import table
+import upgrade
 import waiting
 from cluster import TIMING, fresh
 from waiting import Unmet
@@ -73,7 +74,7 @@ def main():
     TIMING["misses"] = 5  # All machines share one CPU, which a booting machine can occupy for half a second.
     tests = TESTS
     if words[:1] == ["nftables"]:
-        tests, words = full_nat.TESTS | recipes.NFTABLES_TESTS | suspension.NFTABLES_TESTS, words[1:]
+        tests, words = full_nat.TESTS | recipes.NFTABLES_TESTS | suspension.NFTABLES_TESTS | upgrade.TESTS, words[1:]
         TIMING["heartbeat_interval"] = "1s"  # The emulated CPU is ten times slower.
         waiting.POLL_SECONDS = 0.5
     omits = words[:1] == ["--except"]

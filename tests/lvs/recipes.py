@@ -11,7 +11,7 @@ import guide
 import internet
 import network
 import vpc
-from cluster import BINARY, ENVIRONMENT
+from cluster import ENVIRONMENT
 from director import wait_for_sync
 from paused_downloads import PausedDownloads
 from vpc import DIRECTORS, LARGE, Vpc, fetch
@@ -47,7 +47,7 @@ class Generated(Nat):
             "health-url": "http://localhost/healthz",
         } | self.options  # fmt: skip
         with network.inside("client"):
-            command = [BINARY, "init", *(f"--{name}={value}" for name, value in options.items())]
+            command = [self.init_binary, "init", *(f"--{name}={value}" for name, value in options.items())]
             done = subprocess.run(command, capture_output=True, text=True, check=False, env=os.environ | ENVIRONMENT)
         demand(done.returncode == 0 and "--client-subnets" not in done.stderr, f"init: {done.stderr}")
         self.instructions = done.stdout

@@ -86,6 +86,7 @@ class Vpc(Cluster):
     secondary_addresses = {}
     cloud_options = ()
     checks_source = False
+    init_binary = BINARY
 
     def __init__(self, directory):
         others = ("router", "outside", *self.spares, *(name for name in self.servers if name not in DIRECTORS))

@@ -526,7 +526,10 @@ part_lvs-alone() { suite tests/lvs/run "${ci_lvs[@]}"; }
 
 part_lvs-all() { suite tests/lvs/run --except "${ci_lvs[@]}"; }
 
-part_lvs-nftables() { suite tests/lvs/run nftables --except "$ci_lvs_nftables"; }
+part_lvs-nftables() {
+    build_previous_release || return 0
+    suite tests/lvs/run nftables --except "$ci_lvs_nftables"
+}
 
 part_connections() { except "${ci_connections[@]}" -- suite tests/connections/run; }
 
