@@ -98,12 +98,16 @@ impl Status {
 
 #[fault(StoppableWithTraffic if verdict.departing.contains(&node) = None)]
 fn need(group: &GroupStatus, verdict: &Verdict, node: NodeId) -> Option<Need> {
+    // A node that is no standby may still have the VIPs from an earlier configuration.
+    let is_uninvolved = verdict.able.iter().all(|standby| standby.node != node)
+        && verdict.finding.served_by().is_some_and(|holder| holder != node);
+
     if group.master == Some(node) {
         Some(Need::Master)
-    } else if verdict.able.iter().all(|standby| standby.node != node) {
-        verdict.required.contains(&node).then_some(Need::Vote)
     } else if verdict.departing.contains(&node) {
         Some(Need::Traffic)
+    } else if is_uninvolved {
+        verdict.required.contains(&node).then_some(Need::Vote)
     } else if verdict.clearance == Clearance::AwaitsMaster {
         Some(Need::NoReliableMaster)
     } else if verdict.required.contains(&node) {

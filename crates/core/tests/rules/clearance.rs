@@ -199,6 +199,16 @@ fn former_master_is_needed_until_its_traffic_has_left() {
 }
 
 #[test]
+fn node_outside_a_group_is_cleared_only_while_a_different_node_serves_it() {
+    let mut net = cluster(|config| config.groups[0].priorities[1] = None);
+    assert_eq!(net.node_status(W).need_for(B), None);
+
+    net.kill(A);
+    net.run(H * 10);
+    assert_eq!(net.node_status(W).need_for(B), Some((WEB, Need::NoReliableMaster)));
+}
+
+#[test]
 fn standby_is_needed_while_announced_vips_depend_on_its_vote() {
     let mut net = Net::new([A, B, W].map(announced));
     net.run(H * 20);
