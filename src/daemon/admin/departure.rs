@@ -105,6 +105,9 @@ impl Departure {
             Need::Failback => {
                 format!("{name} can fail back to {node} unless that node is in maintenance mode")
             }
+            Need::Unknown => format!(
+                "it may still get traffic, and its heartbeats do not reach this node; see `sudo vipward status` on {node}"
+            ),
         }
     }
 }

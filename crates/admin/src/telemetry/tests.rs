@@ -83,6 +83,7 @@ fn status() -> Status {
             own_failure: None,
             node: NodeId(1),
             one_way: None,
+            is_heard: true,
             boot: None,
             standing: None,
             digest: Some(Digest([2; 32])),

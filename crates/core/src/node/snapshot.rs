@@ -292,6 +292,7 @@ fn peer_status(shared: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> Pe
         preflight_reason: beat.and_then(|beat| beat.preflight_reason.clone()),
         alarms: beat.map(|beat| beat.alarms.clone()).unwrap_or_default(),
         up,
+        is_heard: shared.live_beat(node).is_some(),
         one_way: None,
         links: peer
             .links

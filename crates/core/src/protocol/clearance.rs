@@ -83,15 +83,19 @@ pub enum Need {
     WeakMaster(NodeId),
     /// The group can fail back to the node.
     Failback,
+    /// Only the node's heartbeats show whether its traffic has left, and they do not arrive.
+    Unknown,
 }
 
 impl Status {
     /// A group that needs the load balancer on `node`, and why; `None` if it can be stopped.
     #[must_use]
     pub fn need_for(&self, node: NodeId) -> Option<(GroupId, Need)> {
+        let is_unheard = self.peers.iter().any(|peer| peer.node == node && !peer.is_heard);
         self.groups.iter().find_map(|group| {
             let verdict = self.verdict.iter().find(|verdict| verdict.group == group.group)?;
-            Some((group.group, need(group, verdict, node)?))
+            let need = need(group, verdict, node).or(is_unheard.then_some(Need::Unknown))?;
+            Some((group.group, need))
         })
     }
 }

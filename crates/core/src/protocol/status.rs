@@ -264,6 +264,8 @@ pub struct PeerStatus {
     pub alarms: Vec<AlarmSummary>,
     /// Whether the peer is reachable.
     pub up: bool,
+    /// Whether a heartbeat of the peer has arrived within the last lease period. Its replies do not count.
+    pub is_heard: bool,
     /// Set if connections with the peer work in only one direction. The message names the blocked direction, the
     /// unreachable address and the remedy.
     pub one_way: Option<Arc<str>>,
