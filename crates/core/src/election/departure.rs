@@ -52,11 +52,16 @@ impl Group {
         })
     }
 
+    /// Whether this node is a former master to which the cloud may still deliver the VIPs' traffic.
+    pub(crate) fn is_departing(&self) -> bool {
+        self.expects_traffic && matches!(self.role, Role::Backup | Role::Holding(_))
+    }
+
     /// Whether a stopping daemon waits for the cloud to redirect the VIPs' traffic. It does not wait if no node can
     /// take over, because the traffic would never leave.
     #[fault(StopLeavesKernel = false)]
     pub(crate) fn awaits_departure(&self, shared: &Shared) -> bool {
-        if !self.expects_traffic || matches!(self.role, Role::Master(_)) {
+        if !self.is_departing() {
             return false;
         }
         match self.elected.filter(|it| it.node != shared.config.me) {

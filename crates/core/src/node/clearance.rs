@@ -7,13 +7,12 @@ use crate::election::group::Group;
 use crate::protocol::types::NodeId;
 
 impl Node {
-    /// The former masters that may still receive the group's traffic. A stopping daemon waits for the same condition
-    /// (rule: departure).
+    /// The former masters that may still receive the group's traffic (rule: departure).
     #[fault(DepartureIsCleared = Vec::new())]
     pub(super) fn departing_nodes(&self, group: &Group) -> Vec<NodeId> {
         let shared = &self.shared;
         let is_departing = |node: &NodeId| match *node == shared.config.me {
-            true => group.awaits_departure(shared),
+            true => group.is_departing(),
             false => shared.live_beat(*node).is_some_and(|beat| {
                 beat.groups.iter().any(|state| state.group == group.id && state.departing)
             }),

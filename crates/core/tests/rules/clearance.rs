@@ -211,6 +211,20 @@ fn former_master_is_not_cleared_by_a_node_that_does_not_hear_it() {
 }
 
 #[test]
+fn former_master_that_cannot_reach_its_successor_is_needed_until_its_traffic_has_left() {
+    let mut net = cluster(|config| config.propagation_delay = H * 20);
+    switch_over(&mut net);
+    net.run(H * 4);
+
+    net.cut(A, B);
+    net.run(H * 6);
+    assert_eq!(net.node_status(W).need_for(A), Some((WEB, Need::Traffic)));
+
+    net.run(H * 20);
+    assert_eq!(verdict(&net, W).departing, []);
+}
+
+#[test]
 fn node_outside_a_group_is_cleared_only_while_a_different_node_serves_it() {
     let mut net = cluster(|config| config.groups[0].priorities[1] = None);
     assert_eq!(net.node_status(W).need_for(B), None);
