@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
+from harness.catalogue import backend
 from harness.waiting import require
 
 from .plan import MASTER, Plan, draw
@@ -48,6 +49,12 @@ def without_check(key: str, text: str) -> str:
     return substitute(rf"^\[\[checks\]\]\n(.+\n)*{key} = .*\n(.+\n)*", "", text)
 
 
+def without_comparison(text: str) -> str:
+    """Also turns off the supplied check and the test of the pool, because each replaces the comparative check."""
+    ignored = f'["supplied-checks", "pool:{backend.ADDRESS}", "pool:application"]'
+    return f"{without_check('comparative', text)}\n[site]\nignore = {ignored}\n"
+
+
 def with_short_drain(text: str) -> str:
     return substitute(r"^seamless = ", 'drain = "1s"\nseamless = ', text)
 
@@ -81,7 +88,7 @@ def needs_queue_check(plan: Plan) -> bool:
     return is_only(plan, "freeze_balancer") and plan.layout.has_queue_check
 
 
-def needs_comparative_check(plan: Plan) -> bool:
+def needs_comparison(plan: Plan) -> bool:
     return is_only(plan, "lose_backend")
 
 
@@ -97,7 +104,7 @@ SABOTAGES = {
     "no-seamless": Sabotage("bridge", needs_bridge, without_seamless),
     "no-consistency": Sabotage("quarantine", needs_quarantine, without_consistency),
     "no-accept-queue": Sabotage("stall", needs_queue_check, partial(without_check, "accept_queue")),
-    "no-comparative-check": Sabotage("outage", needs_comparative_check, partial(without_check, "comparative")),
+    "no-comparison": Sabotage("outage", needs_comparison, without_comparison),
     "short-drain": Sabotage("draining", needs_drain, with_short_drain),
     "slow-checks": Sabotage("outage", needs_http_check, with_slow_checks),
     "slow-heartbeats": Sabotage("outage", needs_lan_heartbeats, with_slow_heartbeats),
