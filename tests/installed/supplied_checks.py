@@ -125,6 +125,19 @@ def retired_first_site(site: Site) -> None:
     site.require_ok()
 
 
+def side_site(site: Site) -> None:
+    """The supplied request goes to the default backend, although a rule's server name passes too."""
+    rules = ["bind :80", "use_backend blog if { hdr_beg(host) blog. }"]
+
+    def write(machine: Machine) -> None:
+        sensitive.write_haproxy(machine, [backend.ADDRESS], rules)
+        path = "etc/haproxy/haproxy.cfg"
+        machine.write(path, f"{machine.read(path)}backend blog\n    server s0 {backend.ADDRESS}\n")
+
+    start(site, write)
+    await_check(site, "supplied:default:80")
+
+
 def websockets(site: Site) -> None:
     """The standby's trial fails, so the master never sends a GET."""
     sensitive.start_websocket_servers()
@@ -161,6 +174,7 @@ CASES: dict[str, Callable[[Site], None]] = {
     "nginx+moved-site": moved_site,
     "nginx+login-on-master": login_on_master,
     "nginx+retired-first-site": retired_first_site,
+    "haproxy+side-site": side_site,
     "nginx+websockets": websockets,
     "nginx+turned-off": turned_off,
 }

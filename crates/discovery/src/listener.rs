@@ -186,6 +186,8 @@ pub struct Site {
     pub certificate: Option<String>,
     /// The server's routes, which are known only for nginx.
     pub routes: Option<Routes>,
+    /// Whether HAProxy has a default backend, and a rule gives this name a different one.
+    pub is_secondary: bool,
 }
 
 impl Site {
@@ -205,6 +207,7 @@ impl Site {
             name,
             certificate: certificate.map(str::to_owned),
             routes: None,
+            is_secondary: false,
         })
     }
 }

@@ -62,7 +62,7 @@ impl Subject<'_> {
 
         if block_on(is_cached(&target, &self.listeners)).unwrap_or(false) {
             let remedy = "give `--probe` the URL of an uncached page that needs a backend";
-            return Err(format!("the probed page is cached; {remedy}"));
+            return Err(format!("the probed page may come from a cache; {remedy}"));
         }
         Ok(request)
     }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use vipward_config::VipProbe;
-use vipward_discovery::{Listener, Protocol, Route};
+use vipward_discovery::{Listener, Protocol, Route, Site};
 use vipward_sys::http::HttpTarget;
 
 use super::choice::PUBLIC_PORTS;
@@ -71,7 +71,9 @@ impl Probe {
 
     /// Which site was chosen, if the listener has several.
     pub(super) fn describe_choice(&self) -> Option<String> {
-        let count = self.listener.as_ref()?.frontend.sites.len();
+        let sites = &self.listener.as_ref()?.frontend.sites;
+        // The default backend is a site of its own if no name leads to it.
+        let count = sites.len() + usize::from(sites.iter().all(|site| site.is_secondary));
         let site = self.request.host.as_deref().unwrap_or("the default server");
 
         (count > 1 && !self.request.names_site()).then(|| {
@@ -235,9 +237,16 @@ impl Subject<'_> {
                 .then(|| Probe::of(listener, named.malformed(), Outcome::Untested));
         };
 
-        // Adding a site can change the default server, but not the server that a name selects.
-        variants
-            .sort_by_key(|request| request.host.as_ref().is_none_or(|name| name == "localhost"));
+        // HAProxy's default backend is the main site. Among the requests for one site, a name is best, because adding a
+        // site can change the default server, but not the server that a name selects.
+        variants.sort_by_key(|request| {
+            let host = request.host.as_deref();
+            let is_secondary = |site: &Site| site.is_secondary && Some(&*site.name) == host;
+            (
+                listener.frontend.sites.iter().any(is_secondary),
+                host.is_none_or(|it| it == "localhost"),
+            )
+        });
 
         let mut results: Vec<Probe> = Vec::new();
         for request in self.in_time(variants) {

@@ -70,7 +70,7 @@ impl Request {
 
         let mut variants = vec![plain, lenient.clone()];
         let mut sites: Vec<_> = listener.frontend.sites.iter().collect();
-        sites.sort_by_key(|site| !listener.frontend.forwards(Some(site)));
+        sites.sort_by_key(|site| (!listener.frontend.forwards(Some(site)), site.is_secondary));
 
         let sites = sites.into_iter().take(MAX_NAMES).filter(|_| !self.names_site());
         variants.extend(sites.map(|it| Self { host: Some(it.name.clone()), ..lenient.clone() }));

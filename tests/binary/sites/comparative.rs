@@ -224,3 +224,33 @@ fn a_static_site_and_a_backends_own_redirect_get_no_warning() {
         assert_accepted(node, &file);
     });
 }
+
+#[test]
+fn the_check_tests_haproxys_default_backend_and_not_a_side_site() {
+    on_node(|node| {
+        plain_site(node);
+        let backends = "backend main\n server a 127.0.0.1:81\nbackend side\n server a 127.0.0.1:81";
+        node.shell("cp ROOT/site.pem ROOT/shop.example.pem");
+        let tls = "bind :443 ssl crt ROOT/shop.example.pem";
+
+        for (rules, site) in [
+            ("use_backend side if { hdr_beg(host) blog. }", "the default server"),
+            (
+                "acl admin hdr(host) -i ADMIN.example\n use_backend side if admin",
+                "the default server",
+            ),
+            (&format!("{tls}\n use_backend side if {{ hdr_beg(host) blog. }}"), "shop.example"),
+            (
+                &format!("{tls}\n use_backend side if {{ hdr_beg(host) shop. }}"),
+                "the default server",
+            ),
+            ("acl www hdr(host) a.example b.example\n use_backend side if !www", "a.example"),
+            ("acl www hdr(host) a.example b.example\n use_backend side unless www", "a.example"),
+            ("use_backend main if { hdr(host) a.example b.example }", "a.example"),
+        ] {
+            let frontend = format!("frontend web\n bind :80\n {rules}\n default_backend main");
+            node.start_haproxy(&format!("{frontend}\n{backends}"));
+            node.assert_has(&node.init(LAN).0, &[&format!("site: chose {site} among")]);
+        }
+    });
+}

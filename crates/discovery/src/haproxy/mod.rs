@@ -1,6 +1,7 @@
 //! Locates the configuration of HAProxy from its command line, and reads it line by line.
 
 mod backends;
+mod host_rules;
 mod paths;
 mod sections;
 mod stores;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::backends::Backends;
+use super::host_rules::HostRules;
 use crate::listener::Declared;
 use crate::{Frontend, HEALTH_LISTENER, Pools, Protocol, Purpose, Site, TlsServer};
 
@@ -65,6 +66,7 @@ struct Section {
     sites: Vec<Site>,
     /// All patterns of the conditions on the host name.
     hosts: Vec<String>,
+    host_rules: HostRules,
     is_http: bool,
     maxconn: Option<u64>,
     expects_proxy_protocol: bool,
@@ -123,6 +125,12 @@ impl Sections {
                 frontend.proxy_protocol |= section.expects_proxy_protocol;
 
                 frontend.sites = [&section.sites, names].concat();
+                if let Some(default) = &section.backends.default {
+                    for site in &mut frontend.sites {
+                        site.is_secondary =
+                            section.host_rules.routes_elsewhere(&site.name, default);
+                    }
+                }
                 if frontend.tls {
                     if frontend.tls_servers.is_empty() {
                         frontend.tls_servers.clone_from(&section.certificates);
@@ -234,15 +242,20 @@ impl Section {
 
         // The patterns of a condition on the host name. For a prefix, any name that starts with it will do.
         let is_prefix = words.iter().any(|it| it.contains("hdr_beg(") || *it == "beg");
-        let patterns = words
+        let patterns: Vec<&str> = words
             .iter()
             .skip_while(|it| !is_host_sample(it))
             .skip(1)
-            .take_while(|it| !["}", "-f"].contains(it));
-        for pattern in patterns.filter(|it| it.contains('.')) {
+            .take_while(|it| !["}", "-f"].contains(it))
+            .filter(|it| it.contains('.'))
+            .copied()
+            .collect();
+
+        self.host_rules.line(words, &patterns);
+        for pattern in patterns {
             let ending = if is_prefix && pattern.ends_with('.') { "invalid" } else { "" };
             self.sites.extend(Site::new(&format!("{pattern}{ending}"), None));
-            self.hosts.push((*pattern).to_owned());
+            self.hosts.push(pattern.to_owned());
         }
         self.sites.truncate(MAX_NAMES);
     }

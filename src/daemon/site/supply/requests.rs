@@ -102,7 +102,9 @@ fn pages<'a>(config: &Config, me: NodeId, balancer: &'a Balancer, group: &Group)
     pages.sort_by_key(|Page { listener, site, route }| {
         let is_probed =
             site.zip(probed).is_some_and(|(site, host)| site.name.eq_ignore_ascii_case(host));
-        let is_default = site.is_none_or(|site| site.routes == listener.frontend.default_routes);
+        let is_default = site.is_none_or(|site| {
+            !site.is_secondary && site.routes == listener.frontend.default_routes
+        });
         let port = listener.address.port();
         (!is_probed, !PUBLIC_PORTS.contains(&port), !route.tolerates_get(), port, !is_default)
     });
