@@ -38,7 +38,11 @@ impl Shared {
     /// no clients, and the members report their own problems.
     #[fault(NewNodePages = false)]
     pub(crate) fn awaits_addition(&self) -> bool {
-        !self.members.agreed
-            && self.config.peers().any(|peer| self.other_cluster().has_running_member(peer))
+        !self.members.agreed && self.peers_with_other_members().next().is_some()
+    }
+
+    /// The running peers that have agreed on a different list of members than this node's.
+    pub(crate) fn peers_with_other_members(&self) -> impl Iterator<Item = NodeId> {
+        self.config.peers().filter(|peer| self.other_cluster().has_running_member(*peer))
     }
 }

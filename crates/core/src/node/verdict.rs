@@ -14,6 +14,7 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::check_failure::{BuiltInCheck, CheckFailure};
 use crate::protocol::clearance::Clearance;
 use crate::protocol::event::{CheckState, OwnershipName};
+use crate::protocol::input::Mismatch;
 use crate::protocol::message::{AlarmSummary, GroupBeat};
 use crate::protocol::types::{GroupId, Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Outage, Risk, ServiceHealth, StandbyReadiness, Verdict};
@@ -117,10 +118,17 @@ impl Node {
             let same = refusals().filter(|(_, other)| *other == differs);
             return Finding::Refused { by: same.map(|(node, _)| node).collect(), differs };
         }
-        match self.master(group, now) {
+
+        let finding = match self.master(group, now) {
             Some(master) => self.assess_with_master(group, master, next),
             None => self.assess_without_master(group, next, now),
+        };
+        // The members may have a master that this node cannot hear, which is also why it does not page.
+        if matches!(finding, Finding::Down(_)) && self.shared.awaits_addition() {
+            let by = self.shared.peers_with_other_members().collect();
+            return Finding::Refused { by, differs: Mismatch::List };
         }
+        finding
     }
 
     /// The group's master; `None` if there is none, or if it is unreachable, even while its lease is still valid.

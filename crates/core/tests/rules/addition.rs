@@ -106,6 +106,24 @@ fn every_order_completes_without_a_page_or_a_move() {
 }
 
 #[test]
+fn node_that_waits_to_be_added_reports_no_outage_that_it_would_not_page_for() {
+    explore(&before_addition(config), config, &[], &|net, done| {
+        if !done.contains(&D) || done.len() == 4 {
+            return;
+        }
+
+        for failed in [[A, B], [A, W]] {
+            let mut net = net.clone();
+            failed.into_iter().for_each(|node| net.kill(node));
+            net.run(H * 15);
+
+            let verdict = net.node_status(D).verdict.remove(0);
+            assert_ne!(verdict.finding.level(), Level::Down, "{done:?}: {}", verdict.sentence);
+        }
+    });
+}
+
+#[test]
 fn alarm_names_the_awaited_nodes() {
     let mut net = before_addition(config);
     for (node, awaited) in [(A, "lb-0"), (D, "lb-b and witness"), (W, "lb-b")] {
