@@ -6,9 +6,10 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::UnixStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_admin::api::{Client, ClientError, DrillStepDocument, StatusDocument};
+use vipward_admin::journal;
 use vipward_config::{Config, Drills, drill_id};
 use vipward_core::{DrillKind, DrillVerdict};
 
@@ -27,8 +28,9 @@ pub const MAX_DRILL_DURATION: Duration = Duration::from_secs(1800);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Keeps a drill on a very slow cloud within [`MAX_DRILL_DURATION`].
 const MAX_CLAIM_ALLOWANCE: Duration = Duration::from_secs(300);
-/// How long to wait for another node's journal record to become readable here.
+/// How long to wait for a node's journal record to become readable here.
 pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(8);
+const JOURNAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A scheduled drill is skipped if any node ran it within this time, because the groups have only just moved.
 const MIN_REPEAT_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
 
@@ -233,16 +235,31 @@ pub async fn add_measured(
     id: Option<&str>,
     measured: &ProbeResults,
 ) -> Result<(Entry, Option<ClientError>), DrillError> {
+    let since = Timestamp::now() - RECORD_TIMEOUT;
     let (entry, hash) = Archive::of(&config.state.directory).add_measured(id, measured)?;
     let client = Client::new(socket);
     let notify_error = match client.status().await {
         Ok(status) => {
             broadcast_result(&client, &status, &entry.report, &hash).await;
+            await_journal(&config.state.directory, &hash, since).await;
             None
         }
         Err(error) => Some(error),
     };
     Ok((entry, notify_error))
+}
+
+/// Waits for at most [`RECORD_TIMEOUT`] until the journal in `state` contains `hash`. The daemon writes its journal in
+/// the background, and until it has done so, the report counts as modified.
+async fn await_journal(state: &Path, hash: &str, since: Timestamp) {
+    let has_hash = || {
+        journal::read(state, Some(since))
+            .is_ok_and(|mut lines| lines.any(|it| it.line.contains(hash)))
+    };
+    let deadline = Instant::now() + RECORD_TIMEOUT;
+    while !has_hash() && Instant::now() < deadline {
+        sleep(JOURNAL_POLL_INTERVAL).await;
+    }
 }
 
 /// Sends the result of a finished drill to every voter.

@@ -13,6 +13,7 @@ from host import CLEAN, Service
 from lab import Lab, demand, wait_until
 from records import now
 from scenarios import scenario
+from scenarios.disk import hung, start_with_disks
 from world import REPOSITORY
 
 ALERTMANAGER = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "alertmanager"
@@ -209,7 +210,10 @@ def refused(lab):
 @scenario("drill", "a silent master does not reach the arbiter either, and measures the outage itself", arbiter=ARBITER, **SETTINGS)
 def arbited(lab):
     # Given two balancers and an arbiter, when the master falls silent for longer than its lease,
-    master, standby = lab.start()
+    master, standby = start_with_disks(lab)
+    reports = master.state / "drills"
+    reports.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", reports], check=True)  # Stays writable while the journal's disk hangs.
     report, _ = made(master, "silence", "--for", "12s")
     # then the standby leads, and the drill process has measured the outage;
     demand(report["codes"] in ([], ["observer-busy"]) and report["measured"]["by"] == master.name and report["measured"]["lost"], f"the report is {report}")
@@ -219,8 +223,13 @@ def arbited(lab):
     seen = lab.directory / "seen.json"
     seen.write_text(json.dumps({**counts, "due": 500, "answered": 480, "lost": 20, "timeout": 20, "at_least_ms": 950, "at_most_ms": 1_050}), encoding="utf-8")
     place = ["--config", str(master.config), "--socket", str(master.socket)]
-    told = subprocess.run(["ip", "netns", "exec", master.name, str(master.binary), "drill", "report", "--with", str(seen), *place], capture_output=True, text=True, check=True, env=CLEAN)
-    demand("PASSED" in told.stdout and "another machine" in told.stdout, f"the report is {told.stdout}")
+    importing = ["ip", "netns", "exec", master.name, str(master.binary), "drill", "report", "--with", str(seen), *place]
+    # The report does not count as modified, although the journal needs a second to record the measurement.
+    with hung(master):
+        process = subprocess.Popen(importing, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=CLEAN)
+        time.sleep(1)
+    told = process.communicate(timeout=30)[0]
+    demand(process.returncode == 0 and "PASSED" in told and "another machine" in told, f"exit code {process.returncode}: {told}")
     wait_until("both nodes know", lambda: all(last_result(node, report)["verdict"] == "passed" for node in lab))
     lab.healthy()
 
