@@ -20,7 +20,7 @@ STOP_TIMEOUT = 5.0
 # An election with its writes to disk, and new connections to the arbiter and the API.
 ELECTION = 0.6
 # README.md: the outage when nginx hangs, with `seamless`.
-BRIDGED_HANG = 0.185
+BRIDGED_HANG = 0.18
 # How long a shared run waits for an event beyond its budget, before it concludes that the event will never happen.
 SHARED_DEADLINE = 20.0
 

@@ -18,12 +18,12 @@ class Event(NamedTuple):
 
 
 # A released module does not include that README. tests/acceptance/test_steps.py compares this copy with its table.
-RESTART = Event("nginx is restarted", "1 ms")
-EXIT = Event("nginx is killed", "16 ms")
-CRASH = Event("nginx and the daemon are killed", "5 ms")
-HANG = Event("nginx hangs", "185 ms")
-HOST_FAILURE = Event("The host stops responding", "3,621 ms")
-PLANNED_MOVE = Event("Planned move, new connections", "6 ms")
+RESTART = Event("nginx is restarted", "3 ms")
+EXIT = Event("nginx is killed", "24 ms")
+CRASH = Event("nginx and the daemon are killed", "16 ms")
+HANG = Event("nginx hangs", "180 ms")
+HOST_FAILURE = Event("The host stops responding", "3,616 ms")
+PLANNED_MOVE = Event("Planned move, new connections", "7 ms")
 
 
 def compare(context: Context, event: Event, traffic: Traffic, move_ms: int | None = None) -> None:
