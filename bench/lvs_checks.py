@@ -6,7 +6,7 @@ percentages are no guide to production, and the ratio favours the program with f
 
 "guest" is the CPU time of the whole guest as this host measures it, minus that of the idle cluster. It is exact, but includes
 nginx, which moves the ratio towards 1. "process" is the checker's own CPU time, which the guest only samples every 10 ms; that of
-the idle daemon is subtracted from vipward's. Ratios compare the cost per check that nginx counted.
+the idle daemon is subtracted from vipward's. Ratios compare the cost per check that the servers counted.
 
 The guest may not sustain 1,000 checks per second with either program; the output then says so. keepalived against itself differs
 by a few percent with 1,000 servers, and by much more with 100.

@@ -65,17 +65,25 @@ def servers_in_table(name: str) -> int:
         return Path("/proc/thread-self/net/ip_vs").read_text(encoding="ascii").count("Masq")
 
 
+def handshakes() -> int:
+    """The handshakes that the servers' kernel has counted. vipward's TCP check resets its handshake before nginx sees it."""
+    with network.inside("rs1"):
+        lines = Path("/proc/thread-self/net/snmp").read_text(encoding="ascii").splitlines()
+    counters = dict(zip(*(line.split() for line in lines if line.startswith("Tcp:"))))
+    return int(counters["PassiveOpens"]) + int(counters["AttemptFails"])
+
+
 def served(kind: str) -> int:
-    """The connections or requests that nginx has counted, including this one."""
+    """The handshakes or requests that the servers have counted, including this one."""
     connection = http.client.HTTPConnection("127.0.0.1", timeout=10)
     with network.inside("rs1"):
         connection.connect()
     try:
         connection.request("GET", "/count")
-        accepted, _, requests = map(int, connection.getresponse().read().splitlines()[2].split())
+        requests = int(connection.getresponse().read().splitlines()[2].split()[2])
     finally:
         connection.close()
-    return requests if kind == "http" else accepted
+    return requests if kind == "http" else handshakes()
 
 
 def cpu_seconds(pid: int) -> float:
