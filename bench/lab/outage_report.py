@@ -11,8 +11,8 @@ from outage_events import BOTH_VIPS, DAEMONS, EVENTS, WORKER_HANG_SECONDS, Figur
 # The targets apply to the medians of vipward with `seamless`.
 MAX_OUTAGE_MS = {"restart": 50, "exit": 50, "crash": 50, "api": 50, "hang": 300, "hang-api": 300, "zone": 600}
 MIN_RATIO = {"exit": 50, "crash": 50, "hang": 15}
+# Only new clients have this target. Keep-alive clients must wait for a reset, which would harm others if it came sooner.
 MIN_RATIO |= {event: 2 for event in EVENTS if event.startswith("backend")}
-MIN_KEEP_ALIVE_RATIO = 2
 # By how much a dead host's outage may exceed keepalived's.
 MAX_EXCESS_MS = {"silence": 0, "silence-fast": 0, "silence-late": 1500}
 MAX_FAILED_PERCENT = 0.5
@@ -91,9 +91,6 @@ class Comparison:
         if any(ours.values("broken")):
             yield "long connections broke"
 
-        key = "keep_alive_ms"
-        if ours.values(key) and ours.median(key) * MIN_KEEP_ALIVE_RATIO > self.theirs.median(key):
-            yield f"the outage of keep-alive clients is not {MIN_KEEP_ALIVE_RATIO} times shorter than keepalived's"
         if any(ours.values("moves")):
             yield "the VIP moved"
 

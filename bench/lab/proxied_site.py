@@ -14,6 +14,8 @@ from topology import link_address
 from waiting import wait_until
 
 ADDRESS, PORT = link_address("witness", 0), 8080
+# Keep-alive clients may have to wait for a postponed move.
+KEEP_ALIVE_TIMEOUT_SECONDS = 90
 # Debian's timeouts, and the server checks that the manual recommends.
 HAPROXY = f"""defaults
     mode http
@@ -88,7 +90,7 @@ def wait_until_served(lab: Lab, clients: Helper) -> dict[str, list[dict[str, Any
         reports = clients.ask("report")
         return reports if all(report["served_since"] for report in reports) else []
 
-    reports = wait_until("every keep-alive client is served", reports_if_served)
+    reports = wait_until("every keep-alive client is served", reports_if_served, KEEP_ALIVE_TIMEOUT_SECONDS)
     return {
         kind: [report for report in reports if report["address"] == vip] for kind, vip in clusters.vips(lab).items()
     }

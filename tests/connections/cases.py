@@ -7,9 +7,11 @@ import re
 import select
 import signal
 import socket
+import struct
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from harness.commands import run
 from harness.network import fetch, inside
@@ -18,7 +20,7 @@ from harness.waiting import require
 
 from . import stalls
 from .cluster import BACKEND, DRAIN_SECONDS, Cluster, Node
-from .network import ANNOUNCED_IP, CLOUD_VIPS, DIRECT_PORT, NUMBERS
+from .network import ANNOUNCED_IP, CLOUD_VIPS, DELIVERY, DIRECT_PORT, NUMBERS, SECONDARY_IP
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: service\r\n\r\n"
 # More than the socket buffers hold.
@@ -30,6 +32,10 @@ SYSTEM_NFT = "/usr/sbin/nft"
 # Outside the range from which the kernel chooses the other clients' ports.
 REUSED_PORT = 20080
 BLOCKED_INPUT = 'iifname "vipward-bridge" tcp dport 80 drop'
+# A firewall bans the client that uses this port. The rule does not match the tunnel's packets.
+BANNED_PORT = 20081
+BAN = f'iifname "eth0" tcp sport {BANNED_PORT} drop'
+SLOW_MOVE_SECONDS = 8
 
 
 def connect(server: Node, vips: tuple[str, ...] = CLOUD_VIPS) -> list[socket.socket]:
@@ -133,6 +139,49 @@ def filtering(node: Node, hook: str, statement: str) -> Iterator[None]:
     node.run("nft", f"table inet fault {{ chain filter {{ type filter hook {hook} priority 0; {statement}; }}; }}")
     yield
     node.run("nft", "delete table inet fault")
+
+
+def admits_banned_client(cluster: Cluster, vip: str) -> bool:
+    with inside(CLIENT), socket.socket(socket.AF_INET6 if ":" in vip else socket.AF_INET) as client:
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # Frees the port.
+        client.bind(("", BANNED_PORT))
+        client.settimeout(0.5 * cluster.slowdown)
+        return client.connect_ex((vip, 80)) == 0
+
+
+def the_masters_firewall_decides_who_is_bridged(cluster: Cluster, master: Node, standby: Node) -> None:
+    master.set_listening(is_listening=False)
+    with filtering(master, "input", BAN):
+        cluster.wait_until_served_by(standby)
+        admitted = [vip for vip in CLOUD_VIPS if admits_banned_client(cluster, vip)]
+        require(not admitted, f"a banned client has reached the standby through {admitted}")
+
+    for vip in CLOUD_VIPS:
+        cluster.wait(f"the client reaches {vip} without the ban", partial(admits_banned_client, cluster, vip))
+    master.set_listening(is_listening=True)
+
+
+def a_former_masters_firewall_decides_while_the_vip_is_local(cluster: Cluster, master: Node, standby: Node) -> None:
+    def is_local() -> bool:
+        return f" {SECONDARY_IP}/" in master.run("ip", "address", "show", "dev", "eth0")
+
+    master.set_listening(is_listening=False)
+    cluster.wait_until_served_by(standby)
+
+    observed = set()
+    with filtering(master, "input", BAN), DELIVERY, ThreadPoolExecutor() as pool:
+        switchover = pool.submit(master.command, "switchover", "web")
+        ends_at = time.monotonic() + SLOW_MOVE_SECONDS * cluster.slowdown
+        while time.monotonic() < ends_at:
+            require(fetch(CLIENT, SECONDARY_IP, 80, "/") == standby.name, "the standby has not served a client")
+            was_local, is_admitted = is_local(), admits_banned_client(cluster, SECONDARY_IP)
+            require(not (is_admitted and was_local and is_local()), "a banned client has reached the standby")
+            observed.add(was_local)
+            time.sleep(0.1)
+        switchover.result()
+
+    require(observed == {True, False}, "the VIP has not left the former master during the move")
+    master.set_listening(is_listening=True)
 
 
 def require_resets_from_kernel(cluster: Cluster, clients: list[socket.socket]) -> None:
@@ -422,6 +471,8 @@ CASES = (
     bridged_connections_last_until_the_standby_is_in_maintenance,
     connections_survive_a_switchover_for_the_drain_time,
     maintenance_waits_until_the_connections_have_drained,
+    the_masters_firewall_decides_who_is_bridged,
+    a_former_masters_firewall_decides_while_the_vip_is_local,
     a_drain_that_a_firewall_blocks_is_ended,
     no_client_waits_for_a_drain_that_an_input_rule_blocks,
     no_client_waits_for_a_drain_that_an_output_rule_blocks,

@@ -20,6 +20,8 @@ CLOUD_VIPS = (ELASTIC_IP, SECONDARY_IP, SECONDARY_IPV6)
 DIRECT_PORT = 20000
 # The last part of each node's addresses.
 NUMBERS = {"lb-a": 10, "lb-b": 11, "witness": 12}
+# While a case holds this lock, the router keeps delivering the VIPs to their former owner.
+DELIVERY = threading.Lock()
 
 
 def mac(number: int) -> str:
@@ -66,7 +68,8 @@ def follow(api: subprocess.Popen[bytes], poll_seconds: float) -> None:
             owners[ELASTIC_IP] = association["interface"]
 
         if owners != delivered and len(owners) == len(CLOUD_VIPS):
-            deliver(*(int(owners[vip].removeprefix("eni-")) for vip in CLOUD_VIPS))
+            with DELIVERY:
+                deliver(*(int(owners[vip].removeprefix("eni-")) for vip in CLOUD_VIPS))
             delivered = owners
         time.sleep(poll_seconds)
 

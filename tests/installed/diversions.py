@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Diversions on the file of `init`, under systemd: lost pools with several protocols, and restarts. Requires root."""
 
+import json
+import re
 import subprocess
 import sys
 import time
@@ -12,8 +14,9 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 from cloud_site import ADDRESSES, run_cases  # noqa: E402
 from harness.catalogue import backend, sensitive  # noqa: E402
 from harness.catalogue.sites import CERTIFICATE, PRIVATE_KEY, SERVER_NAME  # noqa: E402
+from harness.commands import run  # noqa: E402
 from harness.network import nft  # noqa: E402
-from harness.site import CLIENT, ROUTER, Machine  # noqa: E402
+from harness.site import ROUTER, Machine  # noqa: E402
 from harness.waiting import require, wait  # noqa: E402
 from sensitive_sites import VIP, Site  # noqa: E402
 from visitors import Session, visiting  # noqa: E402
@@ -40,6 +43,8 @@ UPSTREAMS = {
 ROUTE = "location / { proxy_pass http://application; }"
 # Far below the 15 s of an eviction and the 30 s of a move, but with room for a busy machine.
 RECOVERY_SECONDS = 8
+# A side pool's loss is noticed within 20 s, and the VIP moves 30 s later.
+MOVE_SECONDS = 80
 # One gRPC call that lasts, with messages that are as large as an error page.
 GRPC_STREAM = f"""import grpc, sys, time
 def messages():
@@ -83,64 +88,82 @@ def diversion(site: Site) -> str | None:
     return found and str(found["reason"])
 
 
+def events(machine: Machine, name: str) -> list[dict[str, object]]:
+    logged = map(json.loads, machine.shell("vipward events --json").splitlines())
+    return [event for event in logged if event["event"] == name]
+
+
 def block(site: Site, verdict: str) -> None:
     rule = f'iifname "{site.master().name}" ip daddr {APPLICATION} tcp dport {{ 8080, 8443 }} {verdict}'
     nft(f"table ip fault {{ chain forward {{ type filter hook forward priority 0; {rule}; }}; }}")
 
 
-def http2_client(seconds: int) -> subprocess.Popen[str]:
-    """Sends five requests a second on one connection, and prints their statuses."""
-    url = f"https://{SERVER_NAME}/?[1-{seconds * 5}]"
-    options = ["-sk", "--http2", "--rate", "5/s", "-m", "5", "-w", "%{http_code}\\n", "--connect-to", f"::{VIP}:"]
-    return subprocess.Popen(["ip", "netns", "exec", CLIENT, "curl", *options, url], stdout=subprocess.PIPE, text=True)
-
-
 def lost_pool(upstream: str, verdict: str, site: Site) -> None:
-    """The clients of the lost pool leave. The streams of other backends stay, and so does the VIP."""
+    """The new clients of the lost pool leave. Established connections stay, and so does the VIP."""
     install_application(site)
     start(site, partial(write_site, upstream))
-    pages, sessions = site.pages(), [Session(VIP, 80, period) for period in (0.1, 1)]
+    master, pages = site.master(), site.pages()
+    sessions = [Session(VIP, 80, period) for period in (0.1, 1)]
 
-    seconds = RECOVERY_SECONDS + 14
-    call = [*site.machines["witness"].enter(), "python3", "-c", GRPC_STREAM, str(seconds)]
-    with (
-        subprocess.Popen(call, stdout=subprocess.PIPE) as grpc,
-        http2_client(seconds) as http2,
-        visiting(VIP, 5) as visits,
-    ):
+    call = [*site.machines["witness"].enter(), "python3", "-c", GRPC_STREAM, str(RECOVERY_SECONDS + 6)]
+    with subprocess.Popen(call, stdout=subprocess.PIPE) as grpc, visiting(VIP, 5) as visits:
         require(grpc.stdout and grpc.stdout.readline(), "the gRPC call did not begin")
         wait("the visitors to connect", lambda: len(visits) > 20)
+
         block(site, verdict)
-        time.sleep(RECOVERY_SECONDS)
-
-        visits.clear()
-        require(diversion(site) == "lost-pool", "the status names no lost pool")
-        statuses, _ = http2.communicate()
+        wait("the diversion", lambda: diversion(site) == "lost-pool", RECOVERY_SECONDS)
+        with site.undisturbed(sensitive.gets_page):
+            time.sleep(4)
+        nft("delete table ip fault")
         grpc.communicate()
+        wait("the diversion to end", lambda: not diversion(site))
 
-    require(visits and all(visit.is_served for visit in visits), "keep-alive clients still get errors")
-    last = statuses.split()[-50:]
-    require(all(status.endswith("200") for status in last), f"the HTTP/2 client still gets errors: {last}")
     require(grpc.returncode == 0, "the gRPC call was cut")
     require(all(session.works() for session in sessions), "a WebSocket was cut")
-
-    nft("delete table ip fault")
-    wait("the diversion to end", lambda: not diversion(site))
+    require(not events(master, "connections-reset"), "connections were reset")
+    for name in ("diversion-started", "diversion-ended"):
+        wait(name, lambda name=name: any(event["reason"] == "lost-pool" for event in events(master, name)))
     site.require_no_move()
     require(site.pages() == pages, f"somebody was paged: {site.pages()}")
 
 
-def lasting_loss(site: Site) -> None:
-    install_application(site)
-    start(site, partial(write_site, "plain"))
-    master, session = site.master(), Session(VIP, 80, 1)
+def write_side_pool(machine: Machine) -> None:
+    """The comparative check does not use the application."""
+    side_route = f"location /side {{ proxy_pass http://{APPLICATION}:8080; }}"
+    sensitive.write_nginx(machine, [backend.ADDRESS], ["listen 80;", ROUTE, side_route])
 
-    block(site, "reject with tcp reset")
-    wait("the diversion", lambda: diversion(site) == "lost-pool")
-    with site.undisturbed(sensitive.gets_page):
-        wait("the VIP to move", lambda: site.cloud.owner(VIP) not in (master.name, None), 60)
-        time.sleep(RECOVERY_SECONDS)
-    require(session.works(), "a WebSocket was cut")
+
+def lasting_loss(write: Callable[[Machine], None], path: str, reason: str, site: Site) -> None:
+    """The VIP moves, and the keep-alive clients leave too."""
+    install_application(site)
+    start(site, write)
+    master = site.master()
+
+    with visiting(VIP, 5, path) as visits:
+        wait("the visitors to connect", lambda: len(visits) > 20)
+        block(site, "reject with tcp reset")
+        wait("the diversion", lambda: diversion(site) == "lost-pool")
+        with site.undisturbed(sensitive.gets_page):
+            wait("the VIP to move", lambda: site.cloud.owner(VIP) not in (master.name, None), MOVE_SECONDS)
+            time.sleep(RECOVERY_SECONDS)
+
+        visits.clear()
+        wait("further visits", lambda: len(visits) > 20)
+        require(all(visit.is_served for visit in visits), "keep-alive clients still get errors")
+    reasons = {event["reason"] for event in events(master, "connections-reset")}
+    require(reasons == {reason}, f"the reasons of the resets are {reasons}")
+
+
+def quiet_backend(site: Site) -> None:
+    """`ufw limit` would reject a source's sixth connection within 30 s, so the tests must leave room for clients."""
+    install_application(site)
+    start(site, write_side_pool)
+
+    rule = f'iifname "{site.master().name}" ip daddr {APPLICATION} tcp dport 8080 tcp flags syn counter'
+    nft(f"table ip count {{ chain forward {{ type filter hook forward priority 0; {rule}; }}; }}")
+    time.sleep(30)
+    counted = re.findall(r"packets (\d+)", run("nft", "list table ip count"))
+    require(counted in (["1"], ["2"]), f"the backend has received {counted} handshakes")
 
 
 def named_server(site: Site) -> None:
@@ -161,18 +184,37 @@ def named_server(site: Site) -> None:
     wait("the VIP to be served", partial(sensitive.gets_page, VIP))
 
 
+def write_local_application(is_cached: bool, machine: Machine) -> None:
+    command = "/usr/bin/python3 -m http.server --bind 127.0.0.1 --directory /var/www/html 8080"
+    unit = f"[Service]\nExecStart={command}\n[Install]\nWantedBy=multi-user.target\n"
+    machine.write("etc/systemd/system/application.service", unit)
+    machine.chroot("systemctl", "enable", "application")
+    cache = "proxy_cache_path /var/lib/nginx/cache keys_zone=pages:1m; proxy_cache pages;\n" if is_cached else ""
+    sensitive.write_nginx(machine, ["127.0.0.1:8080"], ["listen 80;", ROUTE], cache)
+
+
+def passive_standby(site: Site) -> None:
+    """With a hook, the standby gets no clients before it has been elected."""
+    start(site, partial(write_local_application, False))
+    for machine in site.machines.values():
+        machine.shell(
+            """printf '[hooks]\\non_master = [["/bin/true"]]\\n' >>/etc/vipward/vipward.toml; vipward reload"""
+        )
+    site.require_clearance()
+    master = site.master()
+
+    master.shell("systemctl stop application")
+    time.sleep(RECOVERY_SECONDS)
+    require(not sensitive.gets_page(VIP), "the standby has served a client without its hook")
+    site.require_no_move()
+
+    wait("the VIP to move", lambda: site.cloud.owner(VIP) not in (master.name, None))
+    wait("the VIP to be served", partial(sensitive.gets_page, VIP))
+
+
 def local_application(is_cached: bool, site: Site) -> None:
     """Each node runs the application, and restarts it in turn. A cached site has no comparative check."""
-
-    def write(machine: Machine) -> None:
-        command = "/usr/bin/python3 -m http.server --bind 127.0.0.1 --directory /var/www/html 8080"
-        unit = f"[Service]\nExecStart={command}\n[Install]\nWantedBy=multi-user.target\n"
-        machine.write("etc/systemd/system/application.service", unit)
-        machine.chroot("systemctl", "enable", "application")
-        cache = "proxy_cache_path /var/lib/nginx/cache keys_zone=pages:1m; proxy_cache pages;\n" if is_cached else ""
-        sensitive.write_nginx(machine, ["127.0.0.1:8080"], ["listen 80;", ROUTE], cache)
-
-    start(site, write)
+    start(site, partial(write_local_application, is_cached))
     pages = site.pages()
     for machine in site.balancers:
         machine.shell("systemctl stop application")
@@ -202,10 +244,13 @@ CASES: dict[str, Callable[[Site], None]] = {
     "dropped": partial(lost_pool, "plain", "drop"),
     "upstream-keep-alive": partial(lost_pool, "keep-alive", "drop"),
     "upstream-tls": partial(lost_pool, "tls", "reject with tcp reset"),
-    "lasting-loss": lasting_loss,
+    "lasting-loss": partial(lasting_loss, partial(write_site, "plain"), "/", "check-failed"),
+    "lasting-side-loss": partial(lasting_loss, write_side_pool, "/side", "lost-pool"),
+    "quiet-backend": quiet_backend,
     "named-server": named_server,
     "local-application": partial(local_application, False),
     "cached-application": partial(local_application, True),
+    "passive-standby": passive_standby,
     "restart": restart,
 }
 

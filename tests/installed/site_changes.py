@@ -199,7 +199,7 @@ def lost_pool(site: Site) -> None:
     nft(
         f'table ip fault {{ chain input {{ type filter hook input priority 0; iifname "{master}" tcp dport {BLUE} drop; }}; }}'
     )
-    wait("the standby to take over", lambda: site.cloud.owner(VIP) not in (master, None), 60)
+    wait("the standby to take over", lambda: site.cloud.owner(VIP) not in (master, None), 80)
 
 
 CASES: dict[str, Callable[[Site], None]] = {

@@ -184,7 +184,7 @@ except() {
 # A missed release, a bridged failure, a drain and a hang, each on a site that differs from Debian's default, behind a
 # firewall; and maintenance without `seamless`.
 readonly ci_chaos=("--require="{bridge,quarantine,draining,stall,advice} 838 399 2942 81 37)
-readonly ci_connections=(survive_a_switchover between_requests)
+readonly ci_connections=(survive_a_switchover who_is_bridged between_requests)
 readonly ci_habit="is rewritten while"
 readonly ci_discovery=nginx+directory
 readonly ci_busy_site=nginx+one-vip+deploy

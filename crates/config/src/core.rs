@@ -77,6 +77,7 @@ impl Config {
             }),
             on_stop,
             hooks: core::ConfiguredHooks {
+                on_master: !self.hooks.on_master.is_empty(),
                 on_fault: !self.hooks.on_fault.is_empty(),
                 on_stop: !self.hooks.on_stop.is_empty(),
             },

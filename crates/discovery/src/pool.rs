@@ -5,8 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 
 /// The limit on the servers that are kept for one pool.
 const MAX_SERVERS: usize = 64;
-/// How the address of a Unix socket begins in nginx or HAProxy.
-const UNIX_PREFIXES: [&str; 4] = ["unix:", "unix@", "abns", "/"];
 
 /// The pools by their names: nginx's upstreams and the addresses in its `_pass` directives, or HAProxy's backends.
 pub type Pools = BTreeMap<String, Pool>;
@@ -20,16 +18,11 @@ pub struct Pool {
     pub named_servers: Vec<(String, u16)>,
     /// Whether there are further servers, such as those with a variable, a Unix socket or a special source address.
     pub has_untestable_server: bool,
-    /// Whether the kernel's counters do not show which client's traffic a server gets, because it has a Unix socket, or
-    /// clients share its connections.
-    pub hides_traffic: bool,
 }
 
 impl Pool {
     /// Adds a server by its `address` in the configuration. `default_port` applies if that has none.
     pub(crate) fn add(&mut self, address: &str, default_port: Option<u16>) {
-        self.hides_traffic |= UNIX_PREFIXES.iter().any(|prefix| address.starts_with(prefix));
-
         let with_default_port = || {
             Some(SocketAddr::new(
                 address.trim_matches(['[', ']']).parse::<IpAddr>().ok()?,
@@ -56,8 +49,8 @@ impl Pool {
         !self.servers.is_empty() || !self.named_servers.is_empty()
     }
 
-    pub(crate) fn untestable(&self) -> Self {
-        Self { has_untestable_server: true, hides_traffic: self.hides_traffic, ..Self::default() }
+    pub(crate) fn untestable() -> Self {
+        Self { has_untestable_server: true, ..Self::default() }
     }
 }
 

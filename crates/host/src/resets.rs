@@ -32,7 +32,7 @@ pub enum ResetReason {
     Hung,
     /// A health check counts against this node, and the connections were between requests.
     CheckFailed,
-    /// This node has lost a pool, and its load balancer has answered the clients itself.
+    /// The group has left this node because of a lost pool, and the connections were between requests.
     LostPool,
     /// A different node serves the announced VIP.
     VipMoved,

@@ -16,9 +16,8 @@ use vipward_core::{
 };
 use vipward_host::Reset;
 use vipward_host::seamless::{
-    self, BridgeContext, BridgeStatus, DrainProgress, GroupBridge, LostServers,
+    self, ActiveDiversion, BridgeContext, BridgeStatus, DiversionEvent, DrainProgress, GroupBridge,
 };
-use vipward_sys::terminal::printable;
 use vipward_transport::{FetchSession, Fetcher, IncomingQuery, QueryRefusal};
 
 use crate::daemon::admin::handler::AdminHandler;
@@ -76,19 +75,6 @@ impl BridgeContext for DaemonBridgeContext {
         bridging
     }
 
-    fn lost_servers(&self, pools: &[Arc<str>]) -> LostServers {
-        let Some(balancer) = self.handler.facts.loaded_balancer() else {
-            return LostServers::default();
-        };
-
-        let lost =
-            balancer.pools.iter().filter(|(name, _)| pools.contains(&printable(name).into()));
-        LostServers {
-            addresses: lost.flat_map(|(_, pool)| pool.servers.iter().copied()).collect(),
-            shows_streams: !balancer.pools.values().any(|pool| pool.hides_traffic),
-        }
-    }
-
     fn limited_backend_ports(&self) -> BTreeSet<u16> {
         let balancer = self.handler.reasons.balancer();
         balancer.map(|balancer| balancer.limited_backend_ports.clone()).unwrap_or_default()
@@ -100,6 +86,22 @@ impl BridgeContext for DaemonBridgeContext {
 
     fn record_reset(&self, reset: Reset) {
         super::resets::record(&self.handler, reset);
+    }
+
+    fn record_diversion(&self, group: GroupId, event: DiversionEvent) {
+        let (name, ActiveDiversion { reason, to }) = match event {
+            DiversionEvent::Started(diversion) => ("diversion-started", diversion),
+            DiversionEvent::Ended(diversion) => ("diversion-ended", diversion),
+        };
+        let DiversionDocument { reason, message } = describe_diversion(&reason);
+
+        let names = Arc::clone(&self.handler.names.borrow());
+        let record = Record::new(name)
+            .of_group(names.group(group))
+            .with("to", names.node(to))
+            .with("reason", reason)
+            .with("message", message);
+        self.handler.journals.record(record);
     }
 
     fn record_episode(&self, group: GroupId, connections: u64) {

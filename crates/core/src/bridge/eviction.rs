@@ -98,7 +98,7 @@ impl History {
 }
 
 #[fault(PendingRequestsEvicted = true)]
-pub(super) fn is_answered(client: &ConnectionSample) -> bool {
+fn is_answered(client: &ConnectionSample) -> bool {
     client.is_accepted
         && client.unread == 0
         && client.undelivered <= MAX_IN_FLIGHT_BYTES

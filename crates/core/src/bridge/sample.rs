@@ -17,10 +17,6 @@ pub struct ConnectionSample {
     pub read: u64,
     /// The total number of bytes that the load balancer has written.
     pub written: u64,
-    /// The total number of packets with data that have arrived.
-    pub packets_in: u32,
-    /// The total number of packets with data that have been sent.
-    pub packets_out: u32,
     /// The time since data last arrived. Its resolution is the kernel's tick, which is up to 10 ms.
     pub received_ago: Duration,
     /// The time since data was last sent, with the same resolution.

@@ -9,6 +9,8 @@
 //! A diversion is reversible, so a single exchange suffices for it: this node fails, the peer learns of that and passes,
 //! and this node fails again. The fact is then *isolated*.
 //!
+//! A firewall may ban a source that connects often, so a fact on a different host is tested no more than these rules need.
+//!
 //! Ports are tested crosswise. A node's test of a peer's port is compared with that peer's test of the node's port, so
 //! a lost port is closed on the peer.
 
@@ -29,11 +31,16 @@ const MAX_REPORTED: usize = 16;
 const TURN: Duration = Duration::from_secs(5);
 /// How long after the first failure a peer must have passed.
 const LEAD: Duration = Duration::from_secs(2);
-/// How long after that pass the fact must still fail.
+/// Allows for clocks that run at different rates during [`LEAD`].
+const DRIFT_MARGIN: Duration = Duration::from_millis(100);
+/// How long after the peer's pass the fact must still fail.
 const LAG: Duration = Duration::from_secs(1);
 /// How long a load balancer may still avoid a server that has recovered. This is nginx's default `fail_timeout`, and
 /// HAProxy's default `rise` takes less.
 const AVOIDANCE: Duration = Duration::from_secs(10);
+/// How long a failure on a different host is tested every second while a peer passes. The tests may be keeping a ban in
+/// force, and any move has happened by then.
+const REPETITION_PERIOD: Duration = Duration::from_secs(60);
 
 /// This node's facts, and their results since the load balancer's last reload.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
@@ -67,7 +74,7 @@ struct Tests {
 }
 
 impl Facts {
-    pub(crate) fn new(plan: &FactPlan) -> Self {
+    fn new(plan: &FactPlan) -> Self {
         let untested = |scope: &FactScope| Tests { scope: scope.clone(), ..Tests::default() };
         let tests = plan.iter().map(|(fact, scope)| (fact.clone(), untested(scope)));
         Self { tests: tests.collect(), ..Self::default() }
@@ -103,6 +110,25 @@ impl Facts {
         self.tests.get(fact).is_some_and(|tests| tests.scope.is_main)
     }
 
+    /// Whether the fact is a pool on the node itself.
+    pub(crate) fn is_local(&self, fact: &Fact) -> bool {
+        self.tests.get(fact).is_some_and(|tests| tests.scope.is_local)
+    }
+
+    /// The group's failing pools on the node itself that clients are known to need.
+    pub(crate) fn stopped_local_pools(&self, group: GroupId, site_fails: bool) -> BTreeSet<Fact> {
+        let is_needed =
+            |fact: &Fact| self.justifies_move(fact, site_fails) || site_fails && self.is_main(fact);
+        let local = self.failing.iter().filter(|fact| self.is_local(fact));
+        local.filter(|fact| self.concerns(fact, group) && is_needed(fact)).cloned().collect()
+    }
+
+    /// For how long every test of the fact has failed.
+    pub(crate) fn failure_duration(&self, fact: &Fact, now: Timestamp) -> Duration {
+        let failing_since = self.tests.get(fact).and_then(|tests| tests.failing_since);
+        failing_since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
     pub(crate) fn is_failing(&self, fact: &Fact) -> bool {
         self.failing.contains(fact)
     }
@@ -124,6 +150,12 @@ impl Facts {
 }
 
 impl Shared {
+    /// Replaces the facts. The peers learn at once that the earlier failures are void, so that they answer new ones again.
+    pub(crate) fn plan_facts(&mut self, plan: &FactPlan) {
+        self.beat_now |= !self.facts.failing.is_empty();
+        self.facts = Facts::new(plan);
+    }
+
     /// Records a test that has just ended. `passed` is `None` if it has shown nothing.
     #[fault(SharedOutageLosesPool: is_confirmed = peer_passed_at.is_some())]
     pub(crate) fn record_fact(&mut self, fact: Fact, passed: Option<bool>, took: Duration) {
@@ -254,18 +286,50 @@ impl Shared {
 
     /// The facts on which the nodes disagree, or that a peer wants to have tested.
     pub(crate) fn disputed_facts(&self) -> BTreeMap<Fact, Urgency> {
-        let soon = self.contradicted_facts().into_iter().chain(self.pools_diverted_by_peers());
-        let soon = soon.map(|fact| (fact, Urgency::Soon));
-        let now = self.facts.questioned.keys().chain(self.facts.answered.keys());
-        soon.chain(now.chain(self.awaited_ports()).map(|fact| (fact.clone(), Urgency::Now)))
-            .collect()
+        let mut disputed = BTreeMap::new();
+        for fact in
+            self.contradicted_facts().into_iter().chain(self.local_pools_diverted_by_peers())
+        {
+            disputed.insert(fact, Urgency::Soon);
+        }
+        for (fact, since) in &self.facts.answered {
+            if self.repeats_failed_test(fact, *since) {
+                disputed.insert(fact.clone(), Urgency::Now);
+            } else {
+                disputed.remove(fact);
+            }
+        }
+        for (fact, asked_at) in &self.facts.questioned {
+            disputed.insert(fact.clone(), self.urgency_of_answer(fact, *asked_at));
+        }
+        disputed.extend(self.awaited_ports().map(|fact| (fact.clone(), Urgency::Now)));
+        disputed
     }
 
-    /// The pools whose clients this node may be serving for a peer, even if that peer reaches them again.
-    fn pools_diverted_by_peers(&self) -> impl Iterator<Item = Fact> {
+    /// Whether a failing fact, which a peer has passed since `answered_at`, is still tested every second.
+    #[fault(FailedTestRepeatedForEver = true)]
+    fn repeats_failed_test(&self, fact: &Fact, answered_at: Timestamp) -> bool {
+        self.facts.is_local(fact) || self.now.since(answered_at) < REPETITION_PERIOD
+    }
+
+    /// A peer that fails `fact` needs two passes: one to divert its clients, and one after [`LEAD`] to confirm its loss.
+    #[fault(PassedTestRepeated = Urgency::Now)]
+    fn urgency_of_answer(&self, fact: &Fact, asked_at: Timestamp) -> Urgency {
+        if self.facts.is_local(fact) {
+            return Urgency::Now;
+        }
+
+        // The peer allows one interval for the report's time in transit.
+        let second_due = asked_at + LEAD + self.interval() + DRIFT_MARGIN;
+        Urgency::Once(if self.now < second_due { asked_at } else { second_due })
+    }
+
+    /// The pools on this node whose clients it may be serving for a peer. A rolling restart stops them next.
+    fn local_pools_diverted_by_peers(&self) -> impl Iterator<Item = Fact> {
         let beats = self.other_balancers().filter_map(|peer| self.live_beat(peer));
         let groups = beats.flat_map(|beat| &beat.groups);
-        groups.filter_map(|group| group.comparison.diverted_pool.clone()).map(Fact::Pool)
+        let diverted = groups.filter_map(|group| group.comparison.diverted_pool.clone());
+        diverted.map(Fact::Pool).filter(|fact| self.facts.is_local(fact))
     }
 
     /// The ports of the peers on which `vipward wait` is running.

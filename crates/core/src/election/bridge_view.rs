@@ -9,7 +9,7 @@ use crate::cluster::shared::Shared;
 use crate::election::group::{Group, Role};
 use crate::protocol::diversion::{Diversion, DiversionReason};
 use crate::protocol::input::Suspicion;
-use crate::protocol::status::{BridgeView, EvictionScope};
+use crate::protocol::status::BridgeView;
 use crate::protocol::types::{NodeId, Timestamp};
 
 impl Group {
@@ -19,10 +19,6 @@ impl Group {
 
         let has_fatal_failure =
             health::fatal_failure(&shared.config, &shared.checks, self.id).is_some();
-        let eviction = match has_fatal_failure {
-            true => Some(EvictionScope::AllPorts),
-            false => self.evicting_check(shared).map(EvictionScope::Site),
-        };
 
         let mut successors: Vec<NodeId> =
             shared.config.peers().filter(|node| self.accepts_connections(shared, *node)).collect();
@@ -40,8 +36,7 @@ impl Group {
             may_receive: is_master || !self.ownership.have_all_left(shared),
             is_willing: shared.standing.is_eligible(),
             diversion: self.diversion(shared, has_fatal_failure, suspicion.is_some(), &successors),
-            lost_pools: self.pool_diversion.as_ref().map(|it| it.unreachable_pools(shared)),
-            eviction,
+            eviction: self.eviction(shared),
             is_partly_hung: suspicion == Some(Suspicion::SomeWorkers)
                 && self.evicting_check(shared).is_none(),
             successors,
@@ -65,12 +60,12 @@ impl Group {
         };
 
         let lost_pool = || {
-            let lost = self.pool_diversion.as_ref()?;
+            let lost = self.lost_pools.diversion()?;
             let reason = DiversionReason::LostPool(lost.first_pool()?);
             to_some(reason, &|node| lost.substitutes.contains(&node))
         };
         let failing_site =
-            || self.sheds_clients(shared).then(|| to_any(DiversionReason::FailingCheck));
+            || self.diverts_for_check(shared).then(|| to_any(DiversionReason::FailingCheck));
         let stall = || {
             to_some(DiversionReason::Stall, &|node| is_stalled && self.serves_equally(shared, node))
         };

@@ -25,10 +25,6 @@ use crate::protocol::event::CheckState;
 use crate::protocol::history::ChangedSide;
 use crate::protocol::types::{CheckId, Digest, NodeId, Term, Timestamp};
 
-/// How long a check must fail before connections are reset. After a deploy, nginx avoids the restarted backends for its
-/// `fail_timeout`, which is 10 s by default.
-const EVICTION_DELAY: Duration = Duration::from_secs(15);
-
 /// The outcome of comparing one group's checks with the peers'.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct CheckComparison {
@@ -47,6 +43,10 @@ pub(crate) struct CheckComparison {
 }
 
 impl CheckComparison {
+    pub(super) fn failure(&self) -> Option<&CheckFailure> {
+        self.failure.as_ref()
+    }
+
     /// Adopts a peer's record of a later move.
     #[fault(ComparativeMoveNotShared = ())]
     pub(crate) fn learn_move(&mut self, now: Timestamp, reported: Option<ComparativeMove>) {
@@ -72,6 +72,10 @@ impl Group {
         all.filter(|(config, _)| {
             config.effect == CheckEffect::Comparative && config.concerns(self.id)
         })
+    }
+
+    pub(super) fn is_site_failing(&self, shared: &Shared) -> bool {
+        self.comparative_checks(shared).any(|(_, check)| check.state == CheckState::Failing)
     }
 
     /// This node's part of a heartbeat.
@@ -193,8 +197,7 @@ impl Group {
     #[fault(LostPoolIgnored = None)]
     fn pool_lost_against(&self, shared: &Shared, peer: NodeId) -> Option<CheckFailure> {
         let me = shared.config.me;
-        let site_fails =
-            self.comparative_checks(shared).any(|(_, check)| check.state == CheckState::Failing);
+        let site_fails = self.is_site_failing(shared);
         let pool = shared.lost_facts(self.id).into_iter().find(|fact| {
             shared.facts.justifies_move(fact, site_fails)
                 && !shared.facts.is_recovering_from_shared_outage(fact, shared.now)
@@ -254,7 +257,7 @@ impl Group {
         let of_pools = self
             .standbys(shared, Some(me))
             .filter_map(|peer| Some((peer, self.pool_lost_against(shared, peer)?)));
-        let is_postponed = self.postponing_pool(shared).is_some();
+        let is_postponed = self.awaits_lost_pool(shared);
         let decisive = of_checks.chain(of_pools).find(|(peer, _)| {
             !is_postponed
                 && !self.was_elected_last(*peer)
@@ -275,24 +278,16 @@ impl Group {
     /// Whether clients should leave this node because of a comparative check. They stay on the master for an hour after
     /// a move, because overload follows them.
     #[fault(OverloadMovesRepeatedly: is_paused = false)]
-    pub(super) fn sheds_clients(&self, shared: &Shared) -> bool {
+    fn sheds_clients(&self, shared: &Shared) -> bool {
         let is_paused = !self.comparison.pause_left(shared.now).is_zero()
             && self.was_elected_last(shared.config.me)
             && !self.comparison.is_only_changed_node;
         self.comparison.failure.is_some() && !is_paused
     }
 
-    /// The check that has failed for so long that established connections should leave too (rule: eviction).
-    #[fault(DeployEvicts: delay = Duration::ZERO)]
-    pub(super) fn evicting_check(&self, shared: &Shared) -> Option<CheckId> {
-        let failure = self.comparison.failure.as_ref().filter(|_| self.sheds_clients(shared))?;
-        let delay = EVICTION_DELAY;
-
-        let mut checks = shared.config.checks.iter().zip(&shared.checks);
-        let index = checks.position(|(config, check)| {
-            failure.includes(&config.name) && check.runs.failure_duration() >= delay
-        })?;
-        index.try_into().ok().map(CheckId)
+    /// Whether a comparative check sends new connections to a peer, without waiting for that peer's election.
+    pub(super) fn diverts_for_check(&self, shared: &Shared) -> bool {
+        self.sheds_clients(shared) && !self.lost_pools.keeps_clients()
     }
 
     /// Whether a comparative check made this node give the group to the current master, with its present files.

@@ -20,7 +20,7 @@ use crate::election::damping::Damping;
 use crate::election::evacuation::Evacuation;
 use crate::election::graceful_restart::PendingRestart;
 use crate::election::handover::Handover;
-use crate::election::lost_pool::PoolDiversion;
+use crate::election::lost_pool::LostPools;
 use crate::election::move_backoff::FailedMoves;
 use crate::election::prevention::Prevention;
 use crate::election::resumption::Resumption;
@@ -83,7 +83,7 @@ pub(crate) struct Group {
     pub(crate) comparison: CheckComparison,
     /// What the bridge last reported.
     pub(crate) bridging: Bridging,
-    pub(crate) pool_diversion: Option<PoolDiversion>,
+    pub(crate) lost_pools: LostPools,
     /// This node's request for the new connections, and its grant as master.
     pub(crate) loan: LoanReport,
     pub(crate) resignation: Resignation,
@@ -241,7 +241,7 @@ impl Group {
             ability: Ability::default(),
             comparison: CheckComparison::default(),
             bridging: Bridging::default(),
-            pool_diversion: None,
+            lost_pools: LostPools::default(),
             loan: LoanReport::default(),
             resignation: Resignation::default(),
             resumption: Resumption::default(),

@@ -1,9 +1,9 @@
-//! Diverts new connections while this node alone cannot reach a pool, and postpones the move (rule: lost pool).
+//! Gives a node that has lost a pool time to recover before its group moves (rule: lost pool).
 //!
 //! A diversion is cheap and reversible, so it needs less evidence than a move. While it serves every client, the VIPs can
-//! wait for an application that is merely restarting.
+//! wait for an application that is merely restarting. An application that keeps failing gets no such time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,58 +18,159 @@ use crate::protocol::types::{NodeId, Timestamp};
 
 /// How long a diversion that covers every client port postpones the comparative moves.
 const POSTPONEMENT: Duration = Duration::from_secs(30);
+/// How long they wait for a pool on the node itself, if its clients cannot be diverted (rule: passive standby).
+const LOCAL_POSTPONEMENT: Duration = Duration::from_secs(15);
+/// Only this many losses of one pool within [`REPETITION_PERIOD`] postpone a move.
+const TOLERATED_LOSSES: usize = 2;
+const REPETITION_PERIOD: Duration = Duration::from_secs(300);
 
-/// A diversion because of lost pools.
+/// The current and recent losses of one group's pools.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct LostPools {
+    diversion: Option<PoolDiversion>,
+    /// The loss of pools on the node itself, while the standby cannot serve without its hook.
+    local_loss: Option<Loss>,
+    /// When the master's latest losses of each pool began.
+    history: BTreeMap<Fact, Vec<Timestamp>>,
+}
+
+/// A period in which at least one pool has not recovered.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub(crate) struct PoolDiversion {
+struct Loss {
     since: Timestamp,
     /// Every pool that has been lost since then.
     pools: BTreeSet<Fact>,
-    /// The peers that reach them.
+    /// Whether one of them has been lost too often.
+    is_repeated: bool,
+}
+
+/// A diversion because of lost pools.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(super) struct PoolDiversion {
+    loss: Loss,
+    /// The peers that reach the pools.
     pub(super) substitutes: Vec<NodeId>,
 }
 
+impl Loss {
+    fn new(now: Timestamp, pools: BTreeSet<Fact>) -> Self {
+        Self { since: now, pools, is_repeated: false }
+    }
+
+    #[fault(ToleranceRenewed = now.since(self.since) < limit)]
+    fn is_tolerated(&self, now: Timestamp, limit: Duration) -> bool {
+        !self.is_repeated && now.since(self.since) < limit
+    }
+}
+
 impl PoolDiversion {
-    fn names(&self, is_listed: impl Fn(&Fact) -> bool) -> impl Iterator<Item = Arc<str>> {
-        self.pools.iter().filter(move |fact| is_listed(fact)).filter_map(|fact| match fact {
+    pub(super) fn first_pool(&self) -> Option<Arc<str>> {
+        self.loss.pools.iter().find_map(|fact| match fact {
             Fact::Pool(name) => Some(Arc::clone(name)),
             Fact::Port { .. } => None,
         })
     }
+}
 
-    pub(super) fn first_pool(&self) -> Option<Arc<str>> {
-        self.names(|_| true).next()
+impl LostPools {
+    pub(super) fn diversion(&self) -> Option<&PoolDiversion> {
+        self.diversion.as_ref()
     }
 
-    pub(super) fn unreachable_pools(&self, shared: &Shared) -> Vec<Arc<str>> {
-        self.names(|fact| shared.facts.is_failing(fact)).collect()
+    /// Whether the clients must stay on this node until a standby has been elected (rule: passive standby).
+    pub(super) fn keeps_clients(&self) -> bool {
+        self.local_loss.is_some()
+    }
+
+    fn pools(&self) -> BTreeSet<Fact> {
+        let diverted = self.diversion.iter().map(|diversion| &diversion.loss);
+        diverted.chain(&self.local_loss).flat_map(|loss| &loss.pools).cloned().collect()
+    }
+
+    /// Records that `pool` has just been lost.
+    fn count(&mut self, now: Timestamp, pool: &Fact) {
+        self.history.retain(|_, times| {
+            times.retain(|time| now.since(*time) < REPETITION_PERIOD);
+            !times.is_empty()
+        });
+
+        let times = self.history.entry(pool.clone()).or_default();
+        times.insert(0, now);
+        let is_repeated = times.len() > TOLERATED_LOSSES;
+        times.truncate(TOLERATED_LOSSES);
+
+        let diverted = self.diversion.iter_mut().map(|diversion| &mut diversion.loss);
+        for loss in diverted.chain(&mut self.local_loss) {
+            loss.is_repeated |= is_repeated && loss.pools.contains(pool);
+        }
     }
 }
 
 impl Group {
-    /// Begins, continues or ends the diversion.
+    /// Begins, continues or ends the losses.
     pub(crate) fn follow_lost_pools(&mut self, cx: &mut Cx<'_>) {
         let shared = &*cx.shared;
         let is_seamless = shared.config.group(self.id).is_some_and(|group| group.seamless);
-        let diversion = match &self.pool_diversion {
+        let diversion = match &self.lost_pools.diversion {
             _ if !is_seamless => None,
             Some(current) => self.continued(shared, current.clone()),
             None => self.new_diversion(shared),
         };
-
-        if diversion != self.pool_diversion {
-            self.pool_diversion = diversion;
-            cx.shared.beat_now = true;
-            cx.out.push(Output::UpdateBridge);
+        let local_loss = self.local_loss(shared);
+        if diversion == self.lost_pools.diversion && local_loss == self.lost_pools.local_loss {
+            return;
         }
+
+        let earlier = self.lost_pools.pools();
+        self.lost_pools.diversion = diversion;
+        self.lost_pools.local_loss = local_loss;
+        if self.was_elected_last(shared.config.me) {
+            for pool in self.lost_pools.pools().difference(&earlier) {
+                self.lost_pools.count(shared.now, pool);
+            }
+        }
+
+        cx.shared.beat_now = true;
+        cx.out.push(Output::UpdateBridge);
+    }
+
+    fn has_site_just_failed(&self, shared: &Shared) -> bool {
+        self.comparative_checks(shared).any(|(_, check)| check.last_run_failed())
+    }
+
+    /// Whether the standbys' own applications may be unable to serve before `on_master` has run.
+    #[fault(PassiveStandbyGetsClients = false)]
+    fn has_passive_standbys(&self, shared: &Shared) -> bool {
+        shared.config.hooks.on_master && self.was_elected_last(shared.config.me)
+    }
+
+    /// Needs no evidence from a peer, because it only delays what such evidence would cause.
+    fn local_loss(&self, shared: &Shared) -> Option<Loss> {
+        if !self.has_passive_standbys(shared) {
+            return None;
+        }
+
+        let site_fails = self.has_site_just_failed(shared);
+        let pools = shared.facts.stopped_local_pools(self.id, site_fails);
+        let Some(mut loss) = self.lost_pools.local_loss.clone() else {
+            return (!pools.is_empty()).then(|| Loss::new(shared.now, pools));
+        };
+
+        // The load balancer avoids a server for a while after it has failed.
+        if pools.is_empty() && !site_fails {
+            return None;
+        }
+        loss.pools.extend(pools);
+        Some(loss)
     }
 
     fn isolated_pools(&self, shared: &Shared) -> BTreeSet<Fact> {
-        let site_fails =
-            || self.comparative_checks(shared).any(|(_, check)| check.last_run_failed());
+        let can_divert =
+            |fact: &Fact| !shared.facts.is_local(fact) || !self.has_passive_standbys(shared);
         let isolated = shared.facts.isolated(self.id);
         isolated
-            .filter(|fact| shared.facts.justifies_leaving(fact, site_fails()))
+            .filter(|fact| can_divert(fact))
+            .filter(|fact| shared.facts.justifies_leaving(fact, self.has_site_just_failed(shared)))
             .cloned()
             .collect()
     }
@@ -89,18 +190,22 @@ impl Group {
         };
 
         let substitutes: Vec<_> = self.standbys(shared, Some(me)).filter(is_better).collect();
-        (!substitutes.is_empty()).then_some(PoolDiversion { since: shared.now, pools, substitutes })
+        if substitutes.is_empty() {
+            return None;
+        }
+        Some(PoolDiversion { loss: Loss::new(shared.now, pools), substitutes })
     }
 
     fn continued(&self, shared: &Shared, mut diversion: PoolDiversion) -> Option<PoolDiversion> {
-        diversion.pools.extend(self.isolated_pools(shared));
-        let pools = &diversion.pools;
+        diversion.loss.pools.extend(self.isolated_pools(shared));
+        let pools = &diversion.loss.pools;
         diversion.substitutes.retain(|peer| {
             self.remains_substitute(shared, *peer)
                 && !pools.iter().any(|pool| shared.fact_fails_on(*peer, pool))
         });
 
-        let goes_on = !diversion.substitutes.is_empty() && !self.has_recovered(shared, &diversion);
+        let goes_on =
+            !diversion.substitutes.is_empty() && !self.has_recovered(shared, &diversion.loss);
         goes_on.then_some(diversion)
     }
 
@@ -113,24 +218,39 @@ impl Group {
 
     /// The load balancer avoids a server for a while after it has failed, so the pool's handshake alone proves too little.
     #[fault(DiversionEndsEarly: site_answers = true)]
-    fn has_recovered(&self, shared: &Shared, diversion: &PoolDiversion) -> bool {
+    fn has_recovered(&self, shared: &Shared, loss: &Loss) -> bool {
         let site_answers = self
             .comparative_checks(shared)
-            .all(|(_, check)| check.ran_at > diversion.since && !check.last_run_failed());
+            .all(|(_, check)| check.ran_at > loss.since && !check.last_run_failed());
         site_answers
-            && !diversion.pools.iter().any(|pool| shared.facts.awaits_recovery(pool, shared.now))
+            && !loss.pools.iter().any(|pool| shared.facts.awaits_recovery(pool, shared.now))
     }
 
     /// The lost pool for which the group stays on this node, because the diversion serves all of its new clients.
     #[fault(DiversionPostponesNothing = None)]
     #[fault(UncoveredPortWaits: is_covered = true)]
     pub(super) fn postponing_pool(&self, shared: &Shared) -> Option<Arc<str>> {
-        let diversion = self.pool_diversion.as_ref()?;
+        let diversion = self.lost_pools.diversion()?;
         let is_covered = self.bridging.covers_all_clients
             && self.bridging.to.is_some_and(|peer| diversion.substitutes.contains(&peer));
 
-        diversion
-            .first_pool()
-            .filter(|_| is_covered && shared.now.since(diversion.since) < POSTPONEMENT)
+        let postpones = is_covered && diversion.loss.is_tolerated(shared.now, POSTPONEMENT);
+        diversion.first_pool().filter(|_| postpones)
+    }
+
+    /// Whether the comparative moves wait for a lost pool to recover.
+    pub(super) fn awaits_lost_pool(&self, shared: &Shared) -> bool {
+        let local_loss = self.lost_pools.local_loss.as_ref();
+        self.postponing_pool(shared).is_some()
+            || local_loss.is_some_and(|loss| loss.is_tolerated(shared.now, LOCAL_POSTPONEMENT))
+    }
+
+    /// Whether the diverted pools are reachable again, so that the load balancer may merely still be avoiding them.
+    #[fault(DiversionEvicts = false)]
+    pub(super) fn is_regaining_pools(&self, shared: &Shared) -> bool {
+        self.lost_pools.diversion().is_some_and(|PoolDiversion { loss, .. }| {
+            shared.now.since(loss.since) < POSTPONEMENT
+                && !loss.pools.iter().any(|pool| shared.facts.is_failing(pool))
+        })
     }
 }

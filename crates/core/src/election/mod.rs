@@ -11,6 +11,7 @@ pub(crate) mod defect;
 pub(crate) mod departure;
 pub(crate) mod eligibility;
 pub(crate) mod evacuation;
+mod eviction;
 pub(crate) mod graceful_restart;
 pub(crate) mod group;
 pub(crate) mod handover;

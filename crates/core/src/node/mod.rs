@@ -36,7 +36,6 @@ use self::commands::PendingAdmission;
 pub use self::text::reload::CHANGES_ARBITER;
 use crate::cluster::commands::Forward;
 use crate::cluster::commands::ReplyTarget;
-use crate::cluster::facts::Facts;
 use crate::cluster::health::{after_reload, brief};
 use crate::cluster::peer::ContactKind;
 use crate::cluster::shared::{Cx, Shared};
@@ -194,7 +193,7 @@ impl Node {
                 }
             }
             Input::Borrow(request) => self.on_borrow(request),
-            Input::Facts(plan) => self.shared.facts = Facts::new(&plan),
+            Input::Facts(plan) => self.shared.plan_facts(&plan),
             Input::FactResult { fact, passed, took } => self.shared.record_fact(fact, passed, took),
             Input::ExpiredCertificates(names) => {
                 self.shared.certificates.set_expired(names.as_deref())

@@ -42,7 +42,7 @@ pub struct Config {
     pub arbiter: Option<ArbiterConfig>,
     /// What a master does with its groups when its daemon stops.
     pub on_stop: OnStop,
-    /// Which of the hooks `on_fault` and `on_stop` are configured.
+    /// Which of the role hooks are configured.
     pub hooks: ConfiguredHooks,
     /// The timeout of one cloud call.
     pub call_timeout: Duration,
@@ -303,6 +303,8 @@ impl GroupConfig {
 /// that has none (rule: undo hook).
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct ConfiguredHooks {
+    /// Whether `on_master` has commands (rule: passive standby).
+    pub on_master: bool,
     /// Whether `on_fault` has commands.
     pub on_fault: bool,
     /// Whether `on_stop` has commands.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::protocol::types::GroupId;
+use crate::protocol::types::{GroupId, Timestamp};
 
 /// Something that a node tests with a TCP handshake. Nodes match their facts by name.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -34,6 +34,8 @@ impl fmt::Display for Fact {
 /// When a fact on which the nodes disagree should be tested.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Urgency {
+    /// Once, unless a test has begun since this time.
+    Once(Timestamp),
     /// Every second.
     Soon,
     /// Immediately, because a diversion depends on the result, and then every second.
@@ -45,7 +47,9 @@ pub enum Urgency {
 pub struct FactScope {
     /// The groups whose listeners have the port, or route to the pool.
     pub groups: Vec<GroupId>,
-    /// Whether the pool is on the node itself, and may be a helper that runs on only one node.
+    /// Whether the pool is on the node itself.
+    pub is_local: bool,
+    /// Whether that local pool may be a helper that runs on only one node.
     pub may_be_helper: bool,
     /// Whether the site's GET is routed to the pool.
     pub is_main: bool,

@@ -187,8 +187,6 @@ pub struct BridgeView {
     pub is_willing: bool,
     /// Why new connections should go to a peer, if they should.
     pub diversion: Option<Diversion>,
-    /// Set while a lost pool diverts, and until the load balancer has recovered. Lists the pools that are still unreachable.
-    pub lost_pools: Option<Vec<Arc<str>>>,
     /// The established connections that should leave this node, if any.
     pub eviction: Option<EvictionScope>,
     /// Whether some workers of the load balancer hang, and the fatal checks show no other failure (rule: hung worker).
@@ -201,13 +199,13 @@ pub struct BridgeView {
     pub serving_peer: Option<NodeId>,
 }
 
-/// The connections that a failing check concerns (rule: eviction).
+/// The connections that a lasting failure concerns (rule: eviction).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum EvictionScope {
     /// All of the group's ports, because a fatal check fails.
     AllPorts,
-    /// The HTTP listeners, and the port of this comparative check.
-    Site(CheckId),
+    /// The HTTP listeners, and the port of the failing comparative check, unless the cause is a lost pool.
+    Site(Option<CheckId>),
 }
 
 /// The status of one address.

@@ -41,7 +41,6 @@ impl Bench {
             may_receive: true,
             is_willing: true,
             diversion: None,
-            lost_pools: None,
             eviction: None,
             is_partly_hung: false,
             successors: vec![B, C],

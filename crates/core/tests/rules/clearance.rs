@@ -65,7 +65,12 @@ fn provoke(risk: Risk) -> Net {
         }
         Risk::LostFact { .. } => {
             let fact = Fact::Pool("local".into());
-            let scope = FactScope { groups: vec![WEB], may_be_helper: true, is_main: false };
+            let scope = FactScope {
+                groups: vec![WEB],
+                is_local: true,
+                may_be_helper: true,
+                is_main: false,
+            };
             let plan = std::sync::Arc::new(FactPlan::from([(fact.clone(), scope)]));
             [A, B].into_iter().for_each(|node| net.input(node, Input::Facts(plan.clone())));
             for node in [A, B].repeat(10) {

@@ -106,7 +106,7 @@ fn established_connections_leave_only_after_fifteen_seconds_of_uninterrupted_fai
     }
 
     site.steady(1, [Failed, Passed]);
-    assert_eq!(eviction(&site), Some(EvictionScope::Site(CheckId(0))));
+    assert_eq!(eviction(&site), Some(EvictionScope::Site(Some(CheckId(0)))));
 
     site.steady(2, [Failed, Failed]);
     assert_eq!(eviction(&site), None);

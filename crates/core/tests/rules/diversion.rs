@@ -1,4 +1,5 @@
-//! Diverting because of a lost pool (rule: lost pool), and tolerating a restart (rule: closed listener).
+//! Diverting because of a lost pool (rule: lost pool), its exception (rule: passive standby), the resets that may follow
+//! (rule: eviction), and tolerating a restart (rule: closed listener).
 
 use std::sync::Arc;
 
@@ -29,11 +30,35 @@ pub(crate) fn test(site: &mut Site, node: NodeId, passed: bool) {
 
 /// The site's GET is routed to the pool.
 pub(crate) fn bridged_site(may_be_helper: bool) -> Site {
-    site_with(&FactScope { groups: vec![WEB], may_be_helper, is_main: true })
+    site_with(&FactScope {
+        groups: vec![WEB],
+        is_local: may_be_helper,
+        may_be_helper,
+        is_main: true,
+    })
+}
+
+/// The site's GET does not use the pool.
+fn site_with_side_pool() -> Site {
+    site_with(&FactScope { groups: vec![WEB], ..FactScope::default() })
+}
+
+fn site_with_hook(is_local: bool) -> Site {
+    let site = Site::with(|config| {
+        config.groups[0].seamless = true;
+        config.hooks.on_master = true;
+    });
+    with_pool(
+        site,
+        &FactScope { groups: vec![WEB], is_local, may_be_helper: is_local, is_main: true },
+    )
 }
 
 fn site_with(scope: &FactScope) -> Site {
-    let mut site = Site::with(|config| config.groups[0].seamless = true);
+    with_pool(Site::with(|config| config.groups[0].seamless = true), scope)
+}
+
+fn with_pool(mut site: Site, scope: &FactScope) -> Site {
     for node in [A, B] {
         let plan = [(pool(), scope.clone())];
         site.net.input(node, Input::Facts(Arc::new(plan.into())));
@@ -152,7 +177,7 @@ fn a_diversion_outlasts_the_pool_until_the_site_answers_and_neither_moves_nor_pa
 
 #[test]
 fn a_pool_that_the_get_does_not_use_must_pass_for_ten_seconds_in_a_row() {
-    let mut site = site_with(&FactScope { groups: vec![WEB], ..FactScope::default() });
+    let mut site = site_with_side_pool();
     lose_pool(&mut site);
     for seconds in [5, 9] {
         run(&mut site, 1, [(false, true), (true, true)]);
@@ -165,15 +190,146 @@ fn a_pool_that_the_get_does_not_use_must_pass_for_ten_seconds_in_a_row() {
 }
 
 #[test]
-fn the_standby_keeps_testing_a_recovered_pool_until_the_diversion_ends() {
-    let mut site = site_with(&FactScope { groups: vec![WEB], ..FactScope::default() });
-    lose_pool(&mut site);
-    run(&mut site, 3, [(true, true), (true, true)]);
-    assert!(is_diverted(&site));
-    assert_eq!(site.net.disputed_facts(B), [pool()]);
+fn the_standby_keeps_testing_a_recovered_pool_only_if_that_is_local() {
+    for (is_local, expected) in [(true, vec![(pool(), Urgency::Soon)]), (false, vec![])] {
+        let mut site =
+            site_with(&FactScope { groups: vec![WEB], is_local, ..FactScope::default() });
+        lose_pool(&mut site);
+        run(&mut site, 3, [(true, true), (true, true)]);
+        assert!(is_diverted(&site));
+        assert_eq!(site.net.disputed_facts(B), expected);
 
-    run(&mut site, 9, [(true, true), (true, true)]);
-    assert_eq!((reason(&site.net), site.net.disputed_facts(B)), (None, vec![]));
+        run(&mut site, 9, [(true, true), (true, true)]);
+        assert_eq!((reason(&site.net), site.net.disputed_facts(B)), (None, vec![]));
+    }
+}
+
+#[test]
+fn two_tests_on_the_standby_suffice_to_divert_and_to_move() {
+    let mut site = site_with_side_pool();
+    site.net.input(A, bridging(false));
+
+    let mut requests = Vec::new();
+    for _ in 0..8 {
+        test(&mut site, A, false);
+        let request = site.net.disputed_facts(B);
+        assert!(matches!(request[..], [(_, Urgency::Once(_))]), "{request:?}");
+        if !requests.contains(&request) {
+            requests.push(request);
+            test(&mut site, B, true);
+        }
+        site.steady(1, [Passed, Passed]);
+    }
+    assert_eq!((requests.len(), site.net.moves), (2, vec![B]));
+}
+
+#[test]
+fn a_failed_test_is_repeated_only_while_a_peer_passes_and_for_a_minute() {
+    let mut site = site_with_side_pool();
+    run(&mut site, 3, [(false, true), (false, true)]);
+    assert_eq!([A, B].map(|node| site.net.disputed_facts(node)), [[], []]);
+
+    run(&mut site, 55, [(false, true), (true, true)]);
+    assert_eq!(site.net.disputed_facts(A), [(pool(), Urgency::Now)]);
+    run(&mut site, 6, [(false, true), (true, true)]);
+    assert_eq!(site.net.disputed_facts(A), []);
+}
+
+fn eviction(site: &Site) -> Option<EvictionScope> {
+    site.net.status(A).unwrap().bridge.eviction
+}
+
+#[test]
+fn a_diversion_resets_nothing_until_the_check_has_failed_for_fifteen_seconds() {
+    let mut site = bridged_site(false);
+    lose_pool(&mut site);
+    run(&mut site, 14, [(false, false), (true, true)]);
+    assert_eq!((is_diverted(&site), eviction(&site)), (true, None));
+
+    run(&mut site, 2, [(false, false), (true, true)]);
+    assert_eq!(eviction(&site), Some(EvictionScope::Site(Some(CheckId(0)))));
+}
+
+#[test]
+fn nothing_is_reset_while_the_load_balancer_only_avoids_a_recovered_pool() {
+    let mut site = bridged_site(false);
+    lose_pool(&mut site);
+    run(&mut site, 11, [(false, false), (true, true)]);
+    run(&mut site, 10, [(true, false), (true, true)]);
+    assert_eq!((is_diverted(&site), eviction(&site)), (true, None));
+
+    run(&mut site, 10, [(true, false), (true, true)]);
+    assert!(eviction(&site).is_some());
+}
+
+#[test]
+fn a_side_pool_resets_connections_only_after_the_move_and_fifteen_seconds_and_while_it_fails() {
+    for (is_covered, seconds, moves) in [(true, 28, vec![]), (false, 13, vec![B])] {
+        let mut site = site_with_side_pool();
+        site.net.input(A, bridging(is_covered));
+        lose_pool(&mut site);
+        run(&mut site, seconds, [(false, true), (true, true)]);
+        assert_eq!((eviction(&site), &site.net.moves), (None, &moves));
+
+        run(&mut site, 4, [(false, true), (true, true)]);
+        assert_eq!(eviction(&site), Some(EvictionScope::Site(None)));
+        assert_eq!(site.net.moves, [B]);
+
+        run(&mut site, 1, [(true, true), (true, true)]);
+        assert_eq!(eviction(&site), None);
+    }
+}
+
+/// The master's application is down for 6 s, and then works for `uptime` seconds.
+fn crash(site: &mut Site, uptime: u64) {
+    run(site, 6, [(false, false), (true, true)]);
+    run(site, uptime, [(true, true), (true, true)]);
+}
+
+#[test]
+fn the_third_loss_of_a_pool_within_five_minutes_postpones_no_move() {
+    for (uptime, moves) in [(10, vec![B]), (130, vec![B]), (150, vec![])] {
+        for mut site in [bridged_site(true), site_with_hook(true)] {
+            crash(&mut site, uptime);
+            crash(&mut site, uptime);
+            assert_eq!(site.net.moves, []);
+
+            crash(&mut site, 0);
+            assert_eq!(site.net.moves, moves, "{uptime}");
+        }
+    }
+}
+
+#[test]
+fn with_a_hook_a_local_pool_diverts_nothing_and_moves_the_group_after_fifteen_seconds() {
+    let mut site = site_with_hook(true);
+    for _ in 0..14 {
+        run(&mut site, 1, [(false, false), (true, true)]);
+        assert_eq!((reason(&site.net), eviction(&site), site.net.moves.len()), (None, None, 0));
+    }
+
+    let mut recovered = site.clone();
+    run(&mut recovered, 20, [(true, true), (true, true)]);
+    assert_eq!(recovered.net.moves, []);
+
+    run(&mut site, 3, [(false, false), (true, true)]);
+    assert_eq!(site.net.moves, [B]);
+    assert!(reason(&site.net).is_some() && eviction(&site).is_some());
+}
+
+#[test]
+fn with_a_hook_the_clients_stay_while_the_load_balancer_avoids_the_restarted_application() {
+    let mut site = site_with_hook(true);
+    run(&mut site, 3, [(false, false), (true, true)]);
+    run(&mut site, 10, [(true, false), (true, true)]);
+    assert_eq!((reason(&site.net), site.net.moves.len()), (None, 0));
+}
+
+#[test]
+fn with_a_hook_a_remote_pool_still_diverts() {
+    let mut site = site_with_hook(false);
+    lose_pool(&mut site);
+    assert!(is_diverted(&site));
 }
 
 #[test]

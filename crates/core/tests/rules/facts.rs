@@ -28,7 +28,7 @@ fn load(site: &mut Site, node: NodeId, facts: impl IntoIterator<Item = Fact>) {
     let with_scope = |fact: Fact| {
         let groups = Vec::from_iter((fact != pool("other-group")).then_some(WEB));
         let may_be_helper = fact == pool("local");
-        (fact, FactScope { groups, may_be_helper, is_main: false })
+        (fact, FactScope { groups, is_local: may_be_helper, may_be_helper, is_main: false })
     };
     site.net.input(node, Input::Facts(Arc::new(facts.into_iter().map(with_scope).collect())));
 }

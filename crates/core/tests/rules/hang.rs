@@ -8,8 +8,6 @@ use vipward_core::bridge::{ConnectionSample, HangDetector};
 use crate::fixture::at;
 
 const IDLE: ConnectionSample = ConnectionSample {
-    packets_in: 0,
-    packets_out: 0,
     id: 1,
     is_accepted: true,
     unread: 0,

@@ -643,8 +643,8 @@ impl Net {
         Some(node.status(self.now).groups.remove(0))
     }
 
-    pub(crate) fn disputed_facts(&self, id: NodeId) -> Vec<Fact> {
-        self.hosts[id.index()].node.as_ref().unwrap().disputed_facts().into_keys().collect()
+    pub(crate) fn disputed_facts(&self, id: NodeId) -> Vec<(Fact, Urgency)> {
+        self.hosts[id.index()].node.as_ref().unwrap().disputed_facts().into_iter().collect()
     }
 
     pub(crate) fn masters(&self) -> Vec<NodeId> {

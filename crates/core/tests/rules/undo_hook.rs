@@ -7,8 +7,9 @@ use crate::health_status::checked;
 use crate::outputs::*;
 use crate::starting_states::*;
 
-const NONE: ConfiguredHooks = ConfiguredHooks { on_fault: false, on_stop: false };
-const FAULT_AND_STOP: ConfiguredHooks = ConfiguredHooks { on_fault: true, on_stop: true };
+const NONE: ConfiguredHooks = ConfiguredHooks { on_master: true, on_fault: false, on_stop: false };
+const FAULT_AND_STOP: ConfiguredHooks =
+    ConfiguredHooks { on_master: true, on_fault: true, on_stop: true };
 
 fn configured(me: NodeId, hooks: ConfiguredHooks) -> Config {
     with(checked(me), |config| config.hooks = hooks)

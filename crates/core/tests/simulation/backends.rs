@@ -95,7 +95,7 @@ impl World {
     /// Gives the node's daemon the pool to test.
     fn plan_pool(&mut self, node: usize) {
         let groups = (0..self.plan.groups() as u8).map(GroupId).collect();
-        let plan = [(pool(), FactScope { groups, may_be_helper: false, is_main: false })];
+        let plan = [(pool(), FactScope { groups, ..FactScope::default() })];
         self.local(node, self.hosts[node].incarnation, Input::Facts(Arc::new(plan.into())));
     }
 

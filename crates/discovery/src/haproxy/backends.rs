@@ -20,12 +20,6 @@ pub(super) struct Backends {
 impl Backends {
     pub(super) fn line(&mut self, words: &[&str]) {
         let has_detour = |options: &[&str]| options.iter().any(|option| DETOURS.contains(option));
-        if let ["server" | "server-template" | "default-server", options @ ..] = words {
-            let is_multiplexed =
-                |pair: &[&str]| matches!(pair, ["proto" | "alpn", list] if list.contains("h2"));
-            self.servers.hides_traffic |= options.windows(2).any(is_multiplexed);
-        }
-
         match words {
             ["server", _, _, options @ ..] if options.contains(&"disabled") => {}
             ["server", _, address, options @ ..] if !has_detour(options) => {
@@ -42,7 +36,7 @@ impl Backends {
 
     /// The section's own pool, if it has servers.
     pub(super) fn pool(&self) -> Option<Pool> {
-        let pool = if self.has_detour { self.servers.untestable() } else { self.servers.clone() };
+        let pool = if self.has_detour { Pool::untestable() } else { self.servers.clone() };
         (self.servers.has_testable_server() || self.servers.has_untestable_server).then_some(pool)
     }
 

@@ -56,7 +56,7 @@ impl Upstreams {
     pub(super) fn finish(mut self) -> Pools {
         self.direct.append(&mut self.declared);
         if self.binds {
-            self.direct.values_mut().for_each(|pool| *pool = pool.untestable());
+            self.direct.values_mut().for_each(|pool| *pool = Pool::untestable());
         }
         self.direct
     }

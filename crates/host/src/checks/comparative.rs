@@ -2,11 +2,13 @@
 //!
 //! Only its response tells a slow page from a lost backend, so an HTTP request stays open beyond the check's timeout.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use vipward_config::{Check, CheckKind, Config, VipProbe};
 use vipward_core::site::{Observation, Purpose, Reply, judge};
 use vipward_core::{CheckEffect, Input, RunOutcome};
@@ -14,7 +16,7 @@ use vipward_sys::clock;
 
 use super::CheckError;
 use super::balancer::loopback_target;
-use super::reporter::{Reporter, Stopped};
+use super::reporter::{Reporter, SiteState, Stopped};
 use crate::pacing::Pacing;
 use crate::site::{Description, Observer};
 
@@ -71,11 +73,26 @@ impl SiteCheck {
             u128::from(fall) + 1,
         );
         let mut running = FuturesOrdered::new();
+        let mut deadlines = VecDeque::new();
         loop {
+            // If a backend's packets are dropped, the run has no result for seconds.
+            let deadline = deadlines.front().copied();
+            let becomes_late = async {
+                sleep_until(deadline?).await;
+                Some(())
+            };
+
             tokio::select! {
-                () = pacing.next(running.len()) => running.push_back(run()),
+                () = pacing.next(running.len()) => {
+                    running.push_back(run());
+                    deadlines.push_back(Instant::now() + self.timeout);
+                }
+                Some(()) = becomes_late, if reporter.site_state == SiteState::Answering => {
+                    reporter.set_site_state(SiteState::Late);
+                }
                 Ok(()) = run_now.changed(), if running.is_empty() => pacing.hurry(),
                 Some((began, (outcome, result))) = running.next() => {
+                    deadlines.pop_front();
                     let has_succeeded = matches!(outcome, RunOutcome::Accepted(status) if status.is_success());
                     if !has_succeeded && reporter.reasons.is_outdated(&reporter.check).await {
                         continue;

@@ -11,6 +11,7 @@ use vipward_config::Check;
 use vipward_core::{CheckEffect, CheckId, Pace, Timestamp};
 use vipward_discovery::{Balancer, Protocol};
 use vipward_manifest::{Load, Locator};
+use vipward_sys::clock;
 use vipward_sys::http::CertificateValidity;
 use vipward_sys::redaction::Redacted;
 
@@ -34,6 +35,8 @@ pub struct FailureReasons {
     turns: Arc<HandshakeTurns>,
     /// The core's rate for requests to the site.
     pace: Option<watch::Receiver<Pace>>,
+    /// When a comparative check last became late or began to fail.
+    site_troubled_at: watch::Sender<Timestamp>,
     container: Arc<Mutex<Option<Locator>>>,
     /// Each check that is in its grace period holds a weak reference.
     restarts: Arc<()>,
@@ -115,6 +118,16 @@ impl FailureReasons {
     #[must_use]
     pub fn pace(&self) -> Option<watch::Receiver<Pace>> {
         self.pace.clone()
+    }
+
+    /// Changes whenever a comparative check becomes late or begins to fail, which may mean that its pool is lost.
+    #[must_use]
+    pub fn site_troubles(&self) -> watch::Receiver<Timestamp> {
+        self.site_troubled_at.subscribe()
+    }
+
+    pub(super) fn report_site_trouble(&self) {
+        self.site_troubled_at.send_replace(clock::now());
     }
 
     /// The public reason why the check's last run failed; `None` if it passed.

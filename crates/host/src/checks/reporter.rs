@@ -2,13 +2,21 @@
 
 use tokio::sync::mpsc;
 use vipward_config::Check;
-use vipward_core::{CheckId, Input, Timestamp};
+use vipward_core::{CheckId, Input, RunOutcome, Timestamp};
 
 use super::balancer::{health_listener, loopback_target};
 use super::{CheckError, Excuse, FailureReasons, LastRun};
 
 /// The core has stopped, and accepts no more results.
 pub(super) struct Stopped;
+
+/// How well the site answers a comparative check, from best to worst.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum SiteState {
+    Answering,
+    Late,
+    Failing,
+}
 
 pub(super) struct Reporter {
     pub(super) id: CheckId,
@@ -17,6 +25,7 @@ pub(super) struct Reporter {
     pub(super) reasons: FailureReasons,
     /// Whether the last run passed; `None` before the first result.
     pub(super) has_passed: Option<bool>,
+    pub(super) site_state: SiteState,
     /// When a limit of the load balancer last rejected a run.
     limited_at: Option<Timestamp>,
     /// The failure reason that the core has.
@@ -36,6 +45,7 @@ impl Reporter {
             inputs,
             reasons,
             has_passed: None,
+            site_state: SiteState::Answering,
             limited_at: None,
             reported_reason: None,
         };
@@ -95,7 +105,23 @@ impl Reporter {
         is_listener.then_some(Input::ConnectionRefused { check: self.id, port: address.port() })
     }
 
-    pub(super) async fn send(&self, input: Input) -> Result<(), Stopped> {
+    pub(super) fn set_site_state(&mut self, state: SiteState) {
+        if state > std::mem::replace(&mut self.site_state, state) {
+            self.reasons.report_site_trouble();
+        }
+    }
+
+    pub(super) async fn send(&mut self, input: Input) -> Result<(), Stopped> {
+        if let Input::ComparativeResult { outcome, .. } = input {
+            self.set_site_state(match outcome {
+                RunOutcome::Passed | RunOutcome::Accepted(_) => SiteState::Answering,
+                RunOutcome::Inconclusive => SiteState::Late,
+                RunOutcome::Failed
+                | RunOutcome::Unavailable
+                | RunOutcome::Maintenance
+                | RunOutcome::Queued => SiteState::Failing,
+            });
+        }
         self.inputs.send(input).await.map_err(|_| Stopped)
     }
 

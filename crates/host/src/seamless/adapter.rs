@@ -468,6 +468,11 @@ impl<A: BridgeContext> Adapter<A> {
         self.publisher
             .publish(&self.settings, &self.bridge, &self.groups, installed, problem.as_deref())
             .await;
+        for status in &self.groups {
+            for event in self.publisher.diversion_events(status) {
+                self.daemon.record_diversion(status.group, event);
+            }
+        }
 
         let timeouts =
             |status| [false, true].map(|shutdown| self.bridge.stop_timeout(status, shutdown));

@@ -12,12 +12,12 @@
 mod adapter;
 mod clients;
 mod coverage;
+mod diversion_log;
 mod elements;
 mod forwarding;
 mod handle;
 mod kernel;
 mod layout;
-mod lost_pool;
 mod path_probe;
 mod plans;
 mod publisher;
@@ -34,10 +34,9 @@ mod wire;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 
+pub use diversion_log::{ActiveDiversion, DiversionEvent};
 pub use handle::{Handle, spawn};
-pub use lost_pool::LostServers;
 pub(crate) use routing::remove as remove_routing;
 pub(crate) use rules::TABLES;
 pub use status::{BridgeStatus, DrainProgress, GroupBridge};
@@ -62,14 +61,14 @@ pub trait BridgeContext: Send + Sync + 'static {
     fn belongs_to_site(&self, check: Option<CheckId>, service: SocketAddr) -> bool;
     /// Completes `bridging` with what is known about the load balancer's listeners.
     fn with_coverage(&self, group: GroupId, bridging: Bridging) -> Bridging;
-    /// The servers of the pools with these names.
-    fn lost_servers(&self, pools: &[Arc<str>]) -> LostServers;
     /// The ports of the backends at whose connection limit the load balancer returns errors.
     fn limited_backend_ports(&self) -> BTreeSet<u16>;
     /// Counts new connections that a peer has accepted in this node's place.
     fn count_bridged(&self, group: GroupId, connections: u64);
     /// Records a completed period of bridging in the event log.
     fn record_episode(&self, group: GroupId, connections: u64);
+    /// Records the start or the end of a diversion in the event log.
+    fn record_diversion(&self, group: GroupId, event: DiversionEvent);
     /// Records reset connections in the event log, unless there were none.
     fn record_reset(&self, reset: Reset);
 }

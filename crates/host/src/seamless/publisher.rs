@@ -10,6 +10,7 @@ use vipward_core::bridge::{Bridge, PeerProblem};
 use vipward_core::{AlarmName, Bridging, GroupId, GroupStatus, Input, NodeId, RoleName, Timestamp};
 use vipward_sys::clock;
 
+use super::diversion_log::{ActiveDiversion, DiversionEvent, DiversionLog};
 use super::kernel::Installed;
 use super::layout::Settings;
 use super::status::{
@@ -28,6 +29,7 @@ struct Usage {
     connections: u64,
     serving: u32,
     last_used_at: Option<Timestamp>,
+    diversions: DiversionLog,
 }
 
 pub(super) struct Publisher {
@@ -60,6 +62,21 @@ impl Publisher {
 
     pub(super) fn set_serving(&mut self, group: GroupId, connections: u32) {
         self.usage.entry(group).or_default().serving = connections;
+    }
+
+    /// The changes since the last call in where the group's new connections go.
+    pub(super) fn diversion_events(&mut self, status: &GroupStatus) -> Vec<DiversionEvent> {
+        let usage = self.usage.entry(status.group).or_default();
+        let view = &status.bridge;
+        let active = match (&view.diversion, usage.reported.to) {
+            (Some(diversion), Some(to))
+                if view.may_receive && diversion.substitutes.contains(&to) =>
+            {
+                Some(ActiveDiversion { reason: diversion.reason.clone(), to })
+            }
+            (Some(_) | None, _) => None,
+        };
+        usage.diversions.update(clock::now(), active)
     }
 
     /// `problem` is why the bridge cannot be set up on this node.

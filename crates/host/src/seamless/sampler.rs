@@ -14,14 +14,11 @@ use vipward_sys::sock_diag::{Connection, Listener, SockDiag, TcpState};
 
 use super::BridgeContext;
 use super::clients::{self, Services};
-use super::lost_pool::{Lost, LostPoolSampler};
 use crate::resets::{Reset, ResetReason, with_sockets};
 
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between samples while a check counts against this node.
 const FAILING_INTERVAL: Duration = Duration::from_millis(250);
-/// The same while a pool is lost.
-const LOST_POOL_INTERVAL: Duration = Duration::from_millis(100);
 /// Each sample is followed by a pause of this many times its duration, which limits the CPU time on a busy host.
 const PAUSE_FACTOR: u32 = 4;
 /// How long the master may take to apply its decision to stop forwarding.
@@ -36,10 +33,8 @@ pub(super) struct Job {
     pub(super) services: Services,
     /// Whether the master forwards connections to this node.
     pub(super) is_forwarded: bool,
-    /// Set if clients should leave because of a check, while a different node serves new connections.
+    /// Set if clients should leave because of a lasting failure, while a different node serves new connections.
     pub(super) failing: Option<Failing>,
-    /// Set if a lost pool diverts new connections.
-    pub(super) lost: Option<Lost>,
     /// Whether only some workers hang.
     pub(super) is_partly_hung: bool,
     pub(super) ending: Option<Ending>,
@@ -47,17 +42,14 @@ pub(super) struct Job {
 
 impl Job {
     fn interval(&self) -> Duration {
-        match (&self.lost, &self.failing) {
-            (Some(_), _) => LOST_POOL_INTERVAL,
-            (None, Some(_)) => FAILING_INTERVAL,
-            (None, None) => COUNT_INTERVAL,
-        }
+        if self.failing.is_some() { FAILING_INTERVAL } else { COUNT_INTERVAL }
     }
 }
 
-/// The clients that a failing check concerns.
+/// The clients that a lasting failure concerns.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Failing {
+    pub(super) reason: ResetReason,
     pub(super) services: Services,
     /// At its connection limit, a working backend causes the same errors as an unreachable one. No client is therefore
     /// reset while this node has an open connection to one of these ports.
@@ -85,7 +77,6 @@ pub(super) struct Ending {
 struct Sampler {
     detector: HangDetector,
     eviction: Eviction,
-    lost_pool: LostPoolSampler,
     handled: Option<Ending>,
     count: u32,
     /// Whether the last job needed no sample.
@@ -132,8 +123,7 @@ impl Sampler {
     async fn run(mut self, group: GroupId, job: Job, daemon: Arc<impl BridgeContext>) -> Self {
         let ending = job.ending.filter(|it| self.handled != Some(*it));
         self.handled = job.ending;
-        self.is_idle =
-            !job.is_forwarded && job.failing.is_none() && job.lost.is_none() && ending.is_none();
+        self.is_idle = !job.is_forwarded && job.failing.is_none() && ending.is_none();
         let idle = Self { handled: self.handled, is_idle: self.is_idle, ..Self::default() };
         if self.is_idle {
             return idle;
@@ -160,11 +150,6 @@ impl Sampler {
         ending: Option<Ending>,
         record: impl Fn(ResetReason, u32),
     ) -> io::Result<()> {
-        match &job.lost {
-            Some(lost) => record(ResetReason::LostPool, self.lost_pool.sample(sockets, lost)?),
-            None => self.lost_pool = LostPoolSampler::default(),
-        }
-
         let now = clock::now();
         let listeners = if job.failing.is_some() { sockets.listeners()? } else { Vec::new() };
         let ports: BTreeSet<u16> = listeners.iter().map(|it| it.local.port()).collect();
@@ -193,12 +178,10 @@ impl Sampler {
 
         // A load balancer without a listener is stopping gracefully, and one with a hung worker still serves the others' clients.
         clients.retain(|it| has_listener(it) && !job.is_partly_hung);
-        let mut evicted = self.eviction.observe(&samples(&clients), &samples(&outgoing));
-        // While a pool is lost, only the clients with an unusually large error page are left.
-        if job.lost.as_ref().is_some_and(|lost| lost.servers.shows_streams) {
-            evicted.retain(|id| self.lost_pool.answers.has_own_answer(*id));
+        let evicted = self.eviction.observe(&samples(&clients), &samples(&outgoing));
+        if let Some(failing) = failing {
+            record(failing.reason, reset(sockets, &clients, evicted)?);
         }
-        record(ResetReason::CheckFailed, reset(sockets, &clients, evicted)?);
         Ok(())
     }
 }
@@ -213,16 +196,12 @@ fn accept_queues(listeners: &[Listener], services: &Services) -> Vec<(u64, u32)>
     of_users.map(|it| (it.cookie, it.queued)).collect()
 }
 
-pub(super) fn reset(
-    sockets: &mut SockDiag,
-    clients: &[Connection],
-    cookies: Vec<u64>,
-) -> io::Result<u32> {
+fn reset(sockets: &mut SockDiag, clients: &[Connection], cookies: Vec<u64>) -> io::Result<u32> {
     let cookies = BTreeSet::from_iter(cookies);
     clients::reset(sockets, clients.iter().filter(|it| cookies.contains(&it.cookie)))
 }
 
-pub(super) fn samples(connections: &[Connection]) -> Vec<ConnectionSample> {
+fn samples(connections: &[Connection]) -> Vec<ConnectionSample> {
     connections.iter().map(describe).collect()
 }
 
@@ -235,8 +214,6 @@ fn describe(connection: &Connection) -> ConnectionSample {
         undelivered: connection.unacknowledged,
         read: connection.read,
         written: connection.written,
-        packets_in: connection.packets_in,
-        packets_out: connection.packets_out,
         received_ago: connection.received_ago,
         sent_ago: connection.sent_ago,
     }

@@ -13,7 +13,6 @@ use vipward_sys::clock;
 
 use super::clients::{self, Services};
 use super::layout::{Group, Layout, Settings};
-use super::lost_pool::Lost;
 use super::sampler::{self, Counts, Ending, Failing, Job, Jobs};
 use super::wire::Report;
 use super::{BridgeContext, coverage};
@@ -111,12 +110,9 @@ impl<A: BridgeContext> Served<A> {
 
             let can_leave = is_replaced || is_bridging(group.id);
             let eviction = status.bridge.eviction.filter(|_| can_leave);
-            let is_fatal = eviction == Some(EvictionScope::AllPorts);
-            let lost_pools = status.bridge.lost_pools.as_ref().filter(|_| can_leave && !is_fatal);
 
             let services = Services::of(group, layout.address);
             let job = Job {
-                lost: lost_pools.map(|pools| self.lost(pools, services.clone())),
                 failing: eviction.map(|scope| self.in_scope(scope, services.clone())),
                 services,
                 is_forwarded: status.master.is_some_and(forwards),
@@ -131,16 +127,13 @@ impl<A: BridgeContext> Served<A> {
 
     fn in_scope(&self, scope: EvictionScope, mut services: Services) -> Failing {
         let EvictionScope::Site(check) = scope else {
-            return Failing { services, limited_backend_ports: BTreeSet::new() };
+            let reason = ResetReason::CheckFailed;
+            return Failing { reason, services, limited_backend_ports: BTreeSet::new() };
         };
 
-        services.retain(|service| self.daemon.belongs_to_site(Some(check), *service));
-        Failing { services, limited_backend_ports: self.daemon.limited_backend_ports() }
-    }
-
-    fn lost(&self, pools: &[Arc<str>], mut services: Services) -> Lost {
-        services.retain(|service| self.daemon.belongs_to_site(None, *service));
-        Lost { services, servers: self.daemon.lost_servers(pools) }
+        services.retain(|service| self.daemon.belongs_to_site(check, *service));
+        let reason = if check.is_some() { ResetReason::CheckFailed } else { ResetReason::LostPool };
+        Failing { reason, services, limited_backend_ports: self.daemon.limited_backend_ports() }
     }
 
     /// Resets the forwarded connections that `new` no longer covers, while the resets can still reach the clients.

@@ -41,7 +41,6 @@ const LAST_ACK_RECEIVED: usize = 56;
 const BYTES_ACKED: usize = 120;
 const BYTES_RECEIVED: usize = 128;
 const DATA_SEGMENTS_IN: usize = 152;
-const DATA_SEGMENTS_OUT: usize = 156;
 
 /// A socket's address family and its `inet_diag_sockid`.
 #[derive(Clone, Copy, Debug)]
@@ -171,7 +170,6 @@ pub(super) fn connection(socket: &[u8]) -> Option<Connection> {
         read,
         written,
         packets_in: u32_at(info, DATA_SEGMENTS_IN)?,
-        packets_out: u32_at(info, DATA_SEGMENTS_OUT)?,
         received_ago,
         sent_ago: age_at(LAST_DATA_SENT)?,
         silent_for: received_ago.min(age_at(LAST_ACK_RECEIVED)?),

@@ -73,8 +73,6 @@ pub struct Connection {
     pub written: u64,
     /// The total number of packets with data that have arrived.
     pub packets_in: u32,
-    /// The total number of packets with data that have been sent.
-    pub packets_out: u32,
     /// The time since data last arrived.
     pub received_ago: Duration,
     /// The time since data was last sent.

@@ -33,6 +33,8 @@ use crate::site::{self, file_list};
 use vipward_sys::tick;
 
 const TICK: Duration = Duration::from_secs(1);
+/// As many tests as the rate limit admits in one tick.
+const MAX_RUNNING: usize = MAX_RATE as usize;
 const REDISCOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Loads within this time are one reload, during which the workers are replaced.
 const RELOAD_PERIOD: Duration = Duration::from_secs(10);
@@ -183,6 +185,7 @@ impl FactWatch {
     pub(crate) async fn run(mut self) {
         let mut requests = self.handler.facts.requested.subscribe();
         let mut disputed = self.handler.facts.disputed.clone();
+        let mut site_troubles = self.handler.reasons.site_troubles();
         let mut due = Instant::now();
 
         loop {
@@ -195,16 +198,16 @@ impl FactWatch {
                     self.start_tests();
                 }
                 Ok(()) = requests.changed() => due = Instant::now(),
-                Ok(()) = disputed.changed() => {
-                    let disputed = disputed.borrow_and_update();
-                    let urgent = disputed.iter().filter(|(_, urgency)| **urgency == Urgency::Now);
-                    self.schedule.hurry(urgent.map(|(fact, _)| fact).collect());
-                }
+                Ok(()) = disputed.changed() => self.schedule.set_disputed(&disputed.borrow_and_update()),
+                Ok(()) = site_troubles.changed() => self.schedule.request_site_pools(*site_troubles.borrow_and_update()),
                 Some(Ok((fact, began, result))) = self.running.join_next() => self.report(fact, began, result).await,
             }
 
             let hurried = self.schedule.start_hurried();
             self.spawn(hurried);
+            let places = (MAX_RUNNING / 2).saturating_sub(self.running.len());
+            let requested = self.schedule.start_requested(clock::now(), places);
+            self.spawn(requested);
 
             if self.handler.facts.summary.receiver_count() > 0 {
                 self.handler.facts.summary.send_replace(self.summary());
@@ -280,12 +283,16 @@ impl FactWatch {
             return;
         }
 
-        let mut wanted = BTreeSet::from_iter(self.handler.facts.disputed.borrow().keys().cloned());
+        let mut wanted = BTreeSet::new();
+        for (fact, urgency) in &*self.handler.facts.disputed.borrow() {
+            if matches!(urgency, Urgency::Soon | Urgency::Now) {
+                wanted.insert(fact.clone());
+            }
+        }
         let pending = self.schedule.untested_since(self.requested);
         wanted.extend(pending.filter(|fact| self.changes.pools.contains(fact)).cloned());
 
-        let places =
-            usize::try_from(MAX_RATE).unwrap_or_default().saturating_sub(self.running.len());
+        let places = MAX_RUNNING.saturating_sub(self.running.len());
         let due = self.schedule.start(clock::now(), &wanted, self.requested, places);
         self.spawn(due);
     }

@@ -139,8 +139,8 @@ impl Plan {
         self.untestable.retain(|fact| !self.tests.contains_key(fact));
     }
 
-    fn add(&mut self, fact: Fact, pool: &Pool, group: GroupId, may_be_helper: bool) {
-        let scope = FactScope { groups: Vec::new(), may_be_helper, is_main: false };
+    fn add(&mut self, fact: Fact, pool: &Pool, group: GroupId, is_local: bool) {
+        let scope = FactScope { is_local, may_be_helper: is_local, ..FactScope::default() };
         let test = self.tests.entry(fact).or_insert_with(|| Test { scope, pool: pool.clone() });
         if !test.scope.groups.contains(&group) {
             test.scope.groups.push(group);

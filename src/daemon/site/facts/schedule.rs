@@ -1,20 +1,24 @@
-//! Decides which facts to test next: slowly while the nodes agree, and every second while they may not. Has no I/O.
+//! Decides which facts to test next: slowly while the nodes agree, and quickly when they may not. Has no I/O.
+//!
+//! A backend's firewall may ban a source for its sixth connection within 30 s, as `ufw limit` does. The load balancer's
+//! connections have the same source, so the tests must leave most of that allowance to the clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use vipward_core::{Fact, Timestamp};
+use vipward_core::{Fact, Timestamp, Urgency};
 use vipward_discovery::Pool;
 
 use super::handshakes::Reachability;
 use super::plan::{Plan, Test};
 
-const POOL_INTERVAL: Duration = Duration::from_secs(5);
-/// Below the rate at which a firewall's usual limit rejects a client.
+const REMOTE_POOL_INTERVAL: Duration = Duration::from_secs(20);
+const LOCAL_POOL_INTERVAL: Duration = Duration::from_secs(5);
 const PORT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a new failure is tested continuously, and how often it is tested afterwards if no peer passes.
-const FAILURE_INTERVAL: Duration = Duration::from_secs(30);
+/// The limit on a fact's requested tests within [`REQUEST_PERIOD`], because a check or a peer may keep failing and recovering.
+const MAX_REQUESTED: usize = 4;
+const REQUEST_PERIOD: Duration = Duration::from_secs(30);
 
 /// The planned facts with their last results.
 #[derive(Default)]
@@ -22,6 +26,8 @@ pub(super) struct Schedule {
     entries: BTreeMap<Fact, Entry>,
     /// The facts that the core last wanted to have tested immediately, each with whether that test is still to begin.
     hurried: BTreeMap<Fact, bool>,
+    /// The facts that need one more test, each with the time at which that test may have begun at the earliest.
+    requested: BTreeMap<Fact, Timestamp>,
 }
 
 struct Entry {
@@ -30,6 +36,8 @@ struct Entry {
     /// When the last finished test began.
     tested_at: Option<Timestamp>,
     failing_since: Option<Timestamp>,
+    /// When the recent requested tests began.
+    requested_tests: Vec<Timestamp>,
     /// The address at which a named server has last responded. It is also among the servers of `test`.
     resolved: Option<SocketAddr>,
 }
@@ -46,15 +54,15 @@ impl Entry {
         servers.sort_by_key(|other| *other != server);
     }
 
-    fn is_urgent(&self, now: Timestamp) -> bool {
-        self.failing_since
-            .map_or(self.test.scope.is_main, |since| now.since(since) < FAILURE_INTERVAL)
+    /// Whether the fact is tested every second, even without a dispute.
+    fn is_urgent(&self) -> bool {
+        self.test.scope.is_main && self.test.scope.is_local
     }
 
     fn is_due(&self, fact: &Fact, now: Timestamp) -> bool {
         let interval = match fact {
-            _ if self.failing_since.is_some() => FAILURE_INTERVAL,
-            Fact::Pool(_) => POOL_INTERVAL,
+            Fact::Pool(_) if self.test.scope.is_local => LOCAL_POOL_INTERVAL,
+            Fact::Pool(_) => REMOTE_POOL_INTERVAL,
             Fact::Port { .. } => PORT_INTERVAL,
         };
         self.tested_at.is_none_or(|at| now.since(at) >= interval)
@@ -68,20 +76,62 @@ impl Schedule {
             is_running: false,
             tested_at: None,
             failing_since: None,
+            requested_tests: Vec::new(),
             resolved: None,
         };
         Self {
             entries: plan.tests.iter().map(|(fact, test)| (fact.clone(), entry(test))).collect(),
-            hurried: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
-    /// Makes a test due now for each of `facts` that the previous call did not name.
-    pub(super) fn hurry(&mut self, facts: BTreeSet<&Fact>) {
-        self.hurried.retain(|fact, _| facts.contains(fact));
-        for fact in facts {
-            self.hurried.entry(fact.clone()).or_insert(true);
+    /// Follows the core's wishes. An immediate test is due only if the previous call did not ask for one.
+    pub(super) fn set_disputed(&mut self, disputed: &BTreeMap<Fact, Urgency>) {
+        self.hurried.retain(|fact, _| disputed.get(fact) == Some(&Urgency::Now));
+        for (fact, urgency) in disputed {
+            match urgency {
+                Urgency::Now => drop(self.hurried.entry(fact.clone()).or_insert(true)),
+                Urgency::Once(since) => self.request(fact.clone(), *since),
+                Urgency::Soon => {}
+            }
         }
+    }
+
+    /// Requests a test of the pools that the comparative checks use. If those are unknown, it may be any pool.
+    pub(super) fn request_site_pools(&mut self, since: Timestamp) {
+        let is_known = self.entries.values().any(|entry| entry.test.scope.is_main);
+        let pools = self.entries.iter().filter(|(fact, entry)| {
+            matches!(fact, Fact::Pool(_)) && (entry.test.scope.is_main || !is_known)
+        });
+        for fact in pools.map(|(fact, _)| fact.clone()).collect::<Vec<_>>() {
+            self.request(fact, since);
+        }
+    }
+
+    fn request(&mut self, fact: Fact, since: Timestamp) {
+        let earliest = self.requested.entry(fact).or_default();
+        *earliest = since.max(*earliest);
+    }
+
+    /// Marks up to `limit` requested facts as running, and returns them.
+    pub(super) fn start_requested(&mut self, now: Timestamp, limit: usize) -> Vec<(Fact, Pool)> {
+        let mut started = Vec::new();
+        self.requested.retain(|fact, since| {
+            let Some(entry) = self.entries.get_mut(fact) else { return false };
+            if entry.tested_at >= Some(*since) {
+                return false;
+            }
+
+            entry.requested_tests.retain(|began| now.since(*began) < REQUEST_PERIOD);
+            let has_room = started.len() < limit && entry.requested_tests.len() < MAX_REQUESTED;
+            if has_room && !entry.is_running {
+                entry.is_running = true;
+                entry.requested_tests.push(now);
+                started.push((fact.clone(), entry.test.pool.clone()));
+            }
+            true
+        });
+        started
     }
 
     /// Marks the hurried facts as running, and returns them. A test that is already running began too early, and is repeated.
@@ -108,9 +158,8 @@ impl Schedule {
             self.entries.iter_mut().filter(|(_, entry)| !entry.is_running).collect();
         idle.sort_by_key(|(fact, entry)| (!wanted.contains(*fact), entry.tested_at));
 
-        let (mut urgent, mut others): (Vec<_>, Vec<_>) = idle
-            .into_iter()
-            .partition(|(fact, entry)| wanted.contains(*fact) || entry.is_urgent(now));
+        let (mut urgent, mut others): (Vec<_>, Vec<_>) =
+            idle.into_iter().partition(|(fact, entry)| wanted.contains(*fact) || entry.is_urgent());
         others.retain(|(fact, entry)| entry.is_due(fact, now) || entry.tested_at < Some(outdated));
         urgent.truncate(limit - others.len().min(limit / 2));
 
@@ -164,34 +213,103 @@ mod tests {
         Fact::Pool(number.to_string().into())
     }
 
-    /// How often each of `count` pools is tested in `seconds`. Pool 0 is the site's, and pool 1 is disputed.
-    fn test_counts(count: usize, seconds: u64, result: Reachability) -> Vec<usize> {
-        let test = |number| Test {
-            scope: FactScope { is_main: number == 0, ..FactScope::default() },
-            pool: Pool::default(),
-        };
-        let tests = (0..count).map(|number| (pool(number), test(number))).collect();
-        let mut schedule = Schedule::new(&Plan { tests, ..Plan::default() });
+    fn reached() -> Reachability {
+        Reachability::Reached(([127, 0, 0, 1], 80).into())
+    }
 
+    fn schedule_of(scopes: impl IntoIterator<Item = FactScope>) -> Schedule {
+        let test = |(number, scope)| (pool(number), Test { scope, pool: Pool::default() });
+        let tests = scopes.into_iter().enumerate().map(test).collect();
+        Schedule::new(&Plan { tests, ..Plan::default() })
+    }
+
+    /// `count` remote pools, of which the first is the site's.
+    fn remote_pools(count: usize) -> Schedule {
+        schedule_of(
+            (0..count).map(|number| FactScope { is_main: number == 0, ..FactScope::default() }),
+        )
+    }
+
+    /// How often each pool is tested in `seconds`. `prepare` runs every second, and returns the wanted pools.
+    fn test_counts(
+        mut schedule: Schedule,
+        seconds: u64,
+        result: Reachability,
+        prepare: impl Fn(&mut Schedule, Timestamp) -> BTreeSet<Fact>,
+    ) -> Vec<usize> {
         let mut counts = BTreeMap::<Fact, usize>::new();
         for second in 1..=seconds {
-            let now = Timestamp::default() + Duration::from_secs(second);
-            for (fact, _) in schedule.start(now, &[pool(1)].into(), Timestamp::default(), 20) {
+            let now = at(second);
+            let wanted = prepare(&mut schedule, now);
+            let mut started = schedule.start_requested(now, 10);
+            started.extend(schedule.start(now, &wanted, Timestamp::default(), 20));
+
+            for (fact, _) in started {
                 schedule.finish(&fact, now, result);
                 *counts.entry(fact).or_default() += 1;
             }
         }
-        (0..count).map(|number| counts.get(&pool(number)).copied().unwrap_or(0)).collect()
+        let count_of = |number| counts.get(&pool(number)).copied().unwrap_or(0);
+        (0..schedule.entries.len()).map(count_of).collect()
+    }
+
+    fn at(second: u64) -> Timestamp {
+        Timestamp::default() + Duration::from_secs(second)
     }
 
     #[test]
-    fn the_sites_pool_and_a_disputed_one_are_tested_every_second_and_the_others_in_turn() {
-        let reached = Reachability::Reached(([127, 0, 0, 1], 80).into());
-        assert_eq!(test_counts(3, 60, reached), [60, 60, 12]);
+    fn a_remote_pool_is_tested_every_twenty_seconds_even_if_it_fails() {
+        for result in [reached(), Reachability::Unreachable] {
+            assert_eq!(test_counts(remote_pools(2), 60, result, |_, _| BTreeSet::new()), [3, 3]);
+        }
+    }
 
-        let counts = test_counts(2_000, 120, reached);
-        assert_eq!(counts[..2], [120, 120]);
+    #[test]
+    fn a_local_pool_is_tested_more_often() {
+        let local = |is_main| FactScope { is_local: true, is_main, ..FactScope::default() };
+        let schedule = schedule_of([true, false].map(local));
+        assert_eq!(test_counts(schedule, 60, reached(), |_, _| BTreeSet::new()), [60, 12]);
+    }
+
+    #[test]
+    fn a_wanted_pool_is_tested_every_second_and_the_others_in_turn() {
+        let counts = test_counts(remote_pools(2_000), 120, reached(), |_, _| [pool(1)].into());
+        assert_eq!(counts[1], 120);
         assert!(!counts.contains(&0) && counts.iter().sum::<usize>() == 120 * 20);
+    }
+
+    #[test]
+    fn a_peers_report_causes_one_test() {
+        let counts = test_counts(remote_pools(2), 15, reached(), |schedule, now| {
+            if now >= at(5) {
+                schedule.set_disputed(&[(pool(1), Urgency::Once(at(5)))].into());
+            }
+            BTreeSet::new()
+        });
+        assert_eq!(counts, [1, 2]);
+    }
+
+    #[test]
+    fn a_failing_check_causes_one_test_of_its_pool_or_of_all_if_that_is_unknown() {
+        let unknown = schedule_of([FactScope::default(), FactScope::default()]);
+        for (schedule, expected) in [(remote_pools(2), [2, 1]), (unknown, [2, 2])] {
+            let counts = test_counts(schedule, 15, reached(), |schedule, now| {
+                if now == at(5) {
+                    schedule.request_site_pools(now);
+                }
+                BTreeSet::new()
+            });
+            assert_eq!(counts, expected);
+        }
+    }
+
+    #[test]
+    fn a_check_that_keeps_failing_and_recovering_causes_fewer_than_six_tests_in_thirty_seconds() {
+        let counts = test_counts(remote_pools(1), 30, reached(), |schedule, now| {
+            schedule.request_site_pools(now);
+            BTreeSet::new()
+        });
+        assert_eq!(counts, [5]);
     }
 
     #[test]
@@ -208,10 +326,5 @@ mod tests {
             schedule.finish(&pool(0), Timestamp::default(), Reachability::Reached(server));
         }
         assert_eq!(schedule.entries[&pool(0)].test.pool.servers, [new, fixed]);
-    }
-
-    #[test]
-    fn a_lasting_failure_is_tested_rarely_unless_it_is_disputed() {
-        assert_eq!(test_counts(3, 330, Reachability::Unreachable), [40, 330, 40]);
     }
 }
