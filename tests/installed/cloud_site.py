@@ -103,17 +103,18 @@ def run_cases(
     """Runs the calling script again, in isolation, for each case that its command line selects, for at most `seconds`."""
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument(
-        "word", nargs="?", default="", help=f"run only the cases that contain this word: {', '.join(cases)}"
+        "words", nargs="*", default=[""], help=f"run only the cases that contain one of these: {', '.join(cases)}"
     )
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.inside:
-        run_case(arguments.word, arguments.inside)
+        run_case(arguments.words[0], arguments.inside)
         return 0
 
-    selected = [name for name in cases if arguments.word in name and not is_left_to_ci(name)]
-    if not selected:
-        parser.error(f"no case contains {arguments.word!r}")
+    selected = [name for name in cases if any(word in name for word in arguments.words) and not is_left_to_ci(name)]
+    for word in arguments.words:
+        if not any(word in name for name in selected):
+            parser.error(f"no case contains {word!r}")
 
     with tempfile.TemporaryDirectory(prefix="vipward-site-") as directory, ThreadPoolExecutor(CLUSTERS_AT_ONCE) as pool:
         layer = image.build(Path(directory), Path(os.environ.get("VIPWARD", TARGET / "debug/vipward")))

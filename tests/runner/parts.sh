@@ -191,6 +191,7 @@ readonly ci_busy_site=nginx+one-vip+deploy
 readonly ci_sensitive_site=haproxy+connection-limit
 readonly ci_supplied_checks=nginx+stopped
 readonly ci_diversion=refused
+readonly ci_differential=(nginx+abrupt-restart haproxy+graceful-restart-without-streams)
 readonly ci_lvs_nftables="first command serves"
 readonly ci_lvs=("director dies: with sync" "table: with sync" cleanup "managed services" "file that init writes" "non-local address" "loop waits" "silent server")
 
@@ -305,6 +306,8 @@ part_lab-unit() { count python3 -B -m unittest discover -s tests/lab; }
 
 part_chaos-unit() { count python3 -B -m unittest discover -s tests/chaos -t tests; }
 
+part_installed-unit() { count python3 -B -m unittest discover -s tests/installed; }
+
 part_acceptance-unit() { count python3 -B -m unittest discover -s tests/acceptance; }
 
 part_docs() {
@@ -390,6 +393,7 @@ part_installed-short() {
     count tests/installed/sensitive_sites.py "$ci_sensitive_site"
     count tests/installed/supplied_checks.py "$ci_supplied_checks"
     count tests/installed/diversions.py "$ci_diversion"
+    count tests/installed/differential.py "${ci_differential[@]}"
 }
 
 part_chaos-seeds() { chaos --first 675340884 --count 100; }
@@ -418,6 +422,13 @@ part_installed-busy-site() {
     except "$ci_supplied_checks" -- count tests/installed/supplied_checks.py
     except "$ci_diversion" -- count tests/installed/diversions.py
     count tests/installed/renewals.py
+}
+
+part_installed-differential() {
+    need_package_tools || { skip "the differential suite" "required tools are missing (see above)"; return; }
+    prepared package/test || return 0
+    build_program
+    except "${ci_differential[@]}" -- count tests/installed/differential.py
 }
 
 part_installed-drills() {
