@@ -63,7 +63,7 @@ class Audience:
     def __init__(self, address: str, site: str, host: str, script: Script, record: Record) -> None:
         self.address, self.site, self.host, self.script, self.record = address, site, host, script, record
         self.kinds = list(Kind)
-        self.pending: set[asyncio.Task[None]] = set()
+        self.pending: dict[asyncio.Task[None], Kind] = {}
         self._browser = Browser(self._connect, host)
         self._idle: deque[Streams] = deque()
         self._rounds = itertools.count()
@@ -96,12 +96,15 @@ class Audience:
             and all(len(self.record.of(self.site, kind)) > KEEP_ALIVE_CONNECTIONS for kind in REPEATING)
         )
 
+    def awaits_short_response(self) -> bool:
+        return any(kind in REPEATING for kind in self.pending.values())
+
     def _launch(self, kind: Kind, exchange: Exchange, *, is_post: bool) -> None:
         if kind not in self.kinds:
             return
         task = asyncio.create_task(self._attempt(kind, exchange, next(ORDERS) if is_post else None))
-        self.pending.add(task)
-        task.add_done_callback(self.pending.discard)
+        self.pending[task] = kind
+        task.add_done_callback(self.pending.pop)
 
     async def _attempt(self, kind: Kind, exchange: Exchange, order: int | None) -> None:
         """Records the request. A request that is cancelled has got no answer."""
@@ -131,7 +134,9 @@ class Audience:
     async def _ask(self, streams: Streams, order: int | None) -> bytes:
         """Sends a short request, and returns the head of its response."""
         reader, writer = streams
-        writer.write(self._head("/") if order is None else self._head("/order", order, ORDER_BYTES) + bytes(ORDER_BYTES))
+        writer.write(
+            self._head("/") if order is None else self._head("/order", order, ORDER_BYTES) + bytes(ORDER_BYTES)
+        )
         return await reader.readuntil(b"\r\n\r\n")
 
     async def _on_new_connection(self, order: int | None) -> bytes:
@@ -161,7 +166,9 @@ class Audience:
         return body
 
     async def _on_http2(self, order: int | None) -> bytes:
-        return await (self._browser.fetch("GET", "/") if order is None else self._browser.fetch("POST", f"/order?{order}"))
+        return await (
+            self._browser.fetch("GET", "/") if order is None else self._browser.fetch("POST", f"/order?{order}")
+        )
 
     async def _stream(self, browser: Browser, _: int | None) -> bytes:
         return await browser.fetch("GET", "/download", partial(self._running.add, Kind.HTTP2_STREAM))

@@ -39,7 +39,7 @@ AUTHENTICATORS = {
 
 
 def restart(stop: Callable[[Application], None], twins: Twins) -> None:
-    twins.at_once(stop, twins.applications(WWW))
+    twins.between_requests(stop, twins.applications(WWW))
     time.sleep(OUTAGE_SECONDS)
     twins.at_once(Application.start, twins.applications(WWW))
 
@@ -56,7 +56,9 @@ def drop_packets(site: str, seconds: int, twins: Twins) -> None:
     """Separates the serving load balancers from a site's backend. The kernel ends the fault on time."""
     addresses = [side.serving.address for side in twins.sides]
     elements = ", ".join(f"{address} timeout {seconds}s" for address in addresses)
-    counters = "".join(f"ip saddr {address} ip saddr @cut tcp dport {PORTS[site]} counter drop; " for address in addresses)
+    counters = "".join(
+        f"ip saddr {address} ip saddr @cut tcp dport {PORTS[site]} counter drop; " for address in addresses
+    )
     nft(f"""table ip fault {{
         set cut {{ type ipv4_addr; flags timeout; elements = {{ {elements} }}; }}
         chain forward {{ type filter hook forward priority 0; {counters} ip daddr @cut tcp sport {PORTS[site]} drop; }}
@@ -65,11 +67,25 @@ def drop_packets(site: str, seconds: int, twins: Twins) -> None:
     require("packets 0 " not in run("nft", "list table ip fault"), "one side has lost no packet")
 
 
+def watch_pool_tests(twins: Twins) -> None:
+    """vipward resets a test's connection before it is established. A node then stays in the set until its next test is near."""
+    nft(f"""table ip watch {{
+        set tested {{ type ipv4_addr; flags dynamic, timeout; timeout {POOL_TEST_SECONDS - 2}s; }}
+        chain forward {{
+            type filter hook forward priority 0
+            tcp dport {PORTS[SHOP]} tcp flags rst ct status & assured == 0 add @tested {{ ip saddr }}
+        }}
+    }}""")
+
+
 def block_side_pool(twins: Twins) -> None:
-    """The block begins shortly before the master's next test of the pool, which would otherwise miss it."""
-    handshakes, master = twins.cluster.application(SHOP).handshakes, twins.cluster.serving.address
-    wait("the master to test the pool", lambda: master in handshakes)
-    time.sleep(max(0, handshakes[master] + POOL_TEST_SECONDS - 2 - time.monotonic()))
+    """The block begins shortly before the master's next test of the pool, which could otherwise miss it."""
+
+    def has_tested() -> bool:
+        return twins.cluster.serving.address in run("nft", "list set ip watch tested")
+
+    wait("the master to test the pool", has_tested)
+    wait("the master's next test", lambda: not has_tested())
     drop_packets(SHOP, BLOCK_SECONDS, twins)
 
 
@@ -92,29 +108,33 @@ def reload(twins: Twins) -> None:
 
 
 def install_certbot(twins: Twins) -> None:
-    """Each load balancer gets its first certificate. The witness's machine runs the CA."""
+    """Each side gets its first certificate, and the second node a copy. The witness's machine runs the CA."""
     authority = twins.machines["witness"]
     authority.install("pebble")
     authority.write("etc/pebble.json", json.dumps({"pebble": PEBBLE}).replace(AUTHORITY, authority.address))
     authority.write("etc/systemd/system/pebble.service", PEBBLE_UNIT)
     on_each_balancer(twins, lambda machine: machine.install("certbot"))
 
-    def publish(addresses: dict[Side, str]) -> None:
-        records = [f"{address} {side.sites.host(site)}\n" for side, address in addresses.items() for site in SITES]
+    def publish(address_of: Callable[[Side], str]) -> None:
+        records = [f"{address_of(side)} {side.sites.host(site)}\n" for side in twins.sides for site in SITES]
         authority.write("etc/hosts", "".join(records))
-        # Pebble caches the file for 5 s.
-        time.sleep(5)
 
+    publish(lambda side: side.machines[0].address)
     authority.shell("systemctl daemon-reload; systemctl start pebble")
     wait("the CA to start", lambda: ":14000" in authority.shell("ss -ltn"))
-    deploy = f"cat $RENEWED_LINEAGE/fullchain.pem $RENEWED_LINEAGE/privkey.pem >{PEM}; systemctl reload {twins.balancer}"
+
+    reload_balancer = f"systemctl reload {twins.balancer}"
+    deploy = f"cat $RENEWED_LINEAGE/fullchain.pem $RENEWED_LINEAGE/privkey.pem >{PEM}; {reload_balancer}"
     for side in twins.sides:
+        first, *others = side.machines
         names = " ".join(f"-d {side.sites.host(site)}" for site in SITES)
-        for machine in side.machines:
-            publish({side: machine.address})
-            machine.write("etc/letsencrypt/cli.ini", CERTBOT_SETTINGS.replace(AUTHORITY, authority.address))
-            machine.shell(f"certbot certonly {AUTHENTICATORS[twins.balancer]} {names} --deploy-hook '{deploy}'")
-    publish({side: side.address for side in twins.sides})
+        first.write("etc/letsencrypt/cli.ini", CERTBOT_SETTINGS.replace(AUTHORITY, authority.address))
+        first.shell(f"certbot certonly {AUTHENTICATORS[twins.balancer]} {names} --deploy-hook '{deploy}'")
+
+        archive = first.shell(f"tar -cz -C / etc/letsencrypt .{PEM} | base64")
+        for machine in others:
+            machine.shell(f"base64 -d | tar -xz -C /; {reload_balancer}", archive)
+    publish(lambda side: side.address)
 
 
 def renew(twins: Twins) -> None:
@@ -154,7 +174,7 @@ EVENTS = {
     "graceful-restart-without-streams": replace(GRACEFUL_RESTART, prepare=without_streams),
     "abrupt-restart": replace(GRACEFUL_RESTART, happen=partial(restart, Application.kill)),
     "packet-loss": Event(partial(drop_packets, WWW, LOSS_SECONDS)),
-    "blocked-side-pool": Event(block_side_pool),
+    "blocked-side-pool": Event(block_side_pool, prepare=watch_pool_tests),
     "full-local-queue-with-streams": Event(fill_queue, is_www_local=True),
     "full-local-queue-without-streams": Event(fill_queue, is_www_local=True, prepare=without_streams),
     "full-shared-queue": Event(fill_queue, prepare=without_streams),

@@ -130,10 +130,16 @@ class Comparison:
     def _flaws(self) -> Iterator[str]:
         """The reasons for which equal losses would prove nothing."""
         for site, kind in self.clients:
-            name, control, trial = f"{site}, {kind.value}", self.without.of(site, kind), self.with_vipward.of(site, kind)
+            name, control, trial = (
+                f"{site}, {kind.value}",
+                self.without.of(site, kind),
+                self.with_vipward.of(site, kind),
+            )
             if not control or len(control) != len(trial):
                 yield f"{name}: {len(trial)} requests were sent with vipward, and {len(control)} without"
-            elif kind in REPEATING and not all(requests[end].server for requests in (control, trial) for end in (0, -1)):
+            elif kind in REPEATING and not all(
+                requests[end].server for requests in (control, trial) for end in (0, -1)
+            ):
                 yield f"{name}: the clients were not served both before and after the event"
 
             losses = self._losses(self.without, site, kind)

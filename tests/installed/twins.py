@@ -81,6 +81,7 @@ class Twins(CloudSite):
         self.sides = [self.cluster, self.single]
         self._audiences = self.cluster.audiences + self.single.audiences
 
+        self._may_send = asyncio.Lock()
         self._loop = asyncio.new_event_loop()
         with inside(CLIENT):
             thread = threading.Thread(target=self._loop.run_forever, daemon=True)
@@ -94,6 +95,18 @@ class Twins(CloudSite):
         async def apply() -> None:
             for subject in subjects:
                 action(subject)
+
+        self._await(apply())
+
+    def between_requests(self, action: Callable[[T], object], subjects: Iterable[T]) -> None:
+        """Like `at_once`, but while no short request is under way, because chance would decide how that request ends."""
+
+        async def apply() -> None:
+            async with asyncio.timeout(ANSWER_SECONDS), self._may_send:
+                while any(map(Audience.awaits_short_response, self._audiences)):
+                    await asyncio.sleep(0.01)
+                for subject in subjects:
+                    action(subject)
 
         self._await(apply())
 
@@ -161,8 +174,9 @@ class Twins(CloudSite):
 
     async def _send_rounds(self) -> None:
         while True:
-            for audience in self._audiences:
-                audience.send_round()
+            async with self._may_send:
+                for audience in self._audiences:
+                    audience.send_round()
             await asyncio.sleep(PACE_SECONDS)
 
     async def _finish(self) -> None:

@@ -8,7 +8,6 @@ import contextlib
 import re
 import socket
 import struct
-import time
 from collections import Counter
 from dataclasses import dataclass, field
 
@@ -49,8 +48,6 @@ class Application:
         self.name, self.space, self.address, self.script = name, space, address, script
         # A POST fails without its client's session.
         self.has_sessions = True
-        # For each source address, when it has last connected without sending a request.
-        self.handshakes: dict[str, float] = {}
         self._requests: set[asyncio.Task[None]] = set()
 
     def start(self) -> None:
@@ -85,21 +82,15 @@ class Application:
 
     def _accept(self) -> None:
         with contextlib.suppress(BlockingIOError):
-            connection, (source, _) = self._listener.accept()
-            request = asyncio.create_task(self._serve(connection, source))
+            connection, _ = self._listener.accept()
+            request = asyncio.create_task(self._serve(connection))
             self._requests.add(request)
             request.add_done_callback(self._requests.discard)
 
-    async def _serve(self, connection: socket.socket, source: str) -> None:
+    async def _serve(self, connection: socket.socket) -> None:
         reader, writer = await asyncio.open_connection(sock=connection)
-        with contextlib.closing(writer):
-            try:
-                head = await reader.readuntil(b"\r\n\r\n")
-            except (OSError, EOFError):
-                self.handshakes[source] = time.monotonic()
-                return
-            with contextlib.suppress(OSError, EOFError):
-                await self._answer(head, reader, writer)
+        with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
+            await self._answer(await reader.readuntil(b"\r\n\r\n"), reader, writer)
 
     async def _answer(self, head: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         method, target = head.decode().split()[:2]
@@ -121,7 +112,6 @@ class Application:
             writer.write(response_head("200 OK", PAGE_BYTES) + self._page(PAGE_BYTES))
 
     async def _execute(self, path: str, order: int, length: int, reader: asyncio.StreamReader) -> None:
-        """An ordinary POST is executed and answered in one step, so that `kill` cannot come between the two by chance."""
         self.script.arrived.add(order)
         if path == "/import":
             await self.script.pause(MAX_SILENCE_SECONDS)
@@ -137,7 +127,9 @@ class Application:
 
 def response_head(status: str, length: int) -> bytes:
     """nginx does not buffer the response."""
-    return f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}\r\nX-Accel-Buffering: no\r\n\r\n".encode()
+    return (
+        f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}\r\nX-Accel-Buffering: no\r\n\r\n".encode()
+    )
 
 
 async def trickle(writer: asyncio.StreamWriter, data: bytes, script: Script) -> None:
