@@ -86,7 +86,9 @@ class Twins(CloudSite):
         with inside(CLIENT):
             thread = threading.Thread(target=self._loop.run_forever, daemon=True)
             thread.start()
-        # On a busy machine, the clients would otherwise pause for seconds.
+        # On a busy machine, the clients would otherwise pause for seconds. Linux may share the CPUs by session, and
+        # each container has its own.
+        os.setsid()
         os.setpriority(os.PRIO_PROCESS, thread.native_id or 0, -10)
 
     def at_once(self, action: Callable[[T], object], subjects: Iterable[T]) -> None:
