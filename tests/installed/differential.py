@@ -52,6 +52,8 @@ def fill_queue(twins: Twins) -> None:
     twins.at_once(Application.resume, applications)
 
 
+# EXEMPTION: No event interrupts the master's heartbeats. Reason: The VIP then moves, as for a dead host, and the new master
+# resets the connections that it cannot forward. A single load balancer would have kept them through a short interruption.
 def drop_packets(site: str, seconds: int, twins: Twins) -> None:
     """Separates the serving load balancers from a site's backend. The kernel ends the fault on time."""
     addresses = [side.serving.address for side in twins.sides]
