@@ -163,7 +163,7 @@ class Event:
 
 
 def without_streams(twins: Twins) -> None:
-    """vipward does not consider a pool lost while one of its servers keeps sending, so streams change its reaction."""
+    """A server that keeps sending is not lost for a full accept queue, so streams change the reaction of vipward."""
     twins.omit_streams(WWW)
 
 

@@ -35,8 +35,17 @@ pub(super) struct Handshakes {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Reachability {
     Reached(SocketAddr),
-    Unreachable,
+    /// Every handshake has ended with an error, such as a refusal.
+    Rejected,
+    /// No handshake has succeeded, and at least one has timed out.
+    Silent,
     Unknown,
+}
+
+impl Reachability {
+    pub(super) fn is_failure(self) -> bool {
+        matches!(self, Self::Rejected | Self::Silent)
+    }
 }
 
 impl Handshakes {
@@ -48,11 +57,12 @@ impl Handshakes {
         }
     }
 
-    /// Like [`Self::test`], but a server that is still sending data is not lost. Its accept queue may merely be full.
+    /// Like [`Self::test`], but a silent server that is still sending data is not lost. Its accept queue may merely be full.
+    /// A server that refuses connections is lost, even while it finishes its last responses.
     pub(super) async fn test_backends(&self, pool: &Pool) -> Reachability {
         let result = self.test(pool).await;
         let is_busy =
-            result == Reachability::Unreachable && self.traffic.is_sending(&pool.servers).await;
+            result == Reachability::Silent && self.traffic.is_sending(&pool.servers).await;
         if is_busy { Reachability::Unknown } else { result }
     }
 
@@ -65,21 +75,21 @@ impl Handshakes {
 
         let (mut addresses, are_all_resolved) = self.names.resolve(&pool.named_servers).await;
         addresses.retain(|address| !pool.servers.contains(address));
-        let is_complete =
-            known == Reachability::Unreachable && are_all_resolved && !pool.has_untestable_server;
+        let is_complete = known.is_failure() && are_all_resolved && !pool.has_untestable_server;
 
         match self.try_servers(&addresses).await {
-            Reachability::Unreachable if !is_complete => Reachability::Unknown,
-            result @ (Reachability::Reached(_)
-            | Reachability::Unreachable
-            | Reachability::Unknown) => result,
+            Reachability::Rejected | Reachability::Silent if !is_complete => Reachability::Unknown,
+            Reachability::Rejected => known,
+            result @ (Reachability::Reached(_) | Reachability::Silent | Reachability::Unknown) => {
+                result
+            }
         }
     }
 
     /// Tries the servers until one responds, beginning with the first.
     async fn try_servers(&self, servers: &[SocketAddr]) -> Reachability {
         let Some((first, others)) = servers.split_first() else {
-            return Reachability::Unreachable;
+            return Reachability::Rejected;
         };
         self.await_turn().await;
 
@@ -93,15 +103,21 @@ impl Handshakes {
         let mut attempts: FuturesUnordered<_> =
             [first].into_iter().chain(others).copied().map(attempt).collect();
 
-        let mut is_unknown = false;
+        let (mut is_unknown, mut is_silent) = (false, false);
         while let Some((server, result)) = attempts.next().await {
             match result {
                 Ok(Ok(())) => return Reachability::Reached(server),
                 Ok(Err(error)) => is_unknown |= is_local_error(&error),
-                Err(_) => {}
+                Err(_) => is_silent = true,
             }
         }
-        if is_unknown { Reachability::Unknown } else { Reachability::Unreachable }
+        if is_unknown {
+            Reachability::Unknown
+        } else if is_silent {
+            Reachability::Silent
+        } else {
+            Reachability::Rejected
+        }
     }
 
     async fn await_turn(&self) {
@@ -114,10 +130,10 @@ impl Handshakes {
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncWriteExt as _;
-    use tokio::net::{TcpListener, TcpStream};
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
     use vipward_test_support::reserve_port;
 
-    use super::Reachability::{Reached, Unknown, Unreachable};
+    use super::Reachability::{Reached, Rejected, Silent, Unknown};
     use super::*;
 
     #[tokio::test]
@@ -128,7 +144,7 @@ mod tests {
         for (servers, has_untestable_server, expected) in [
             (vec![closed, open], false, Reached(open)),
             (vec![open], true, Reached(open)),
-            (vec![closed], false, Unreachable),
+            (vec![closed], false, Rejected),
             (vec![closed], true, Unknown),
         ] {
             let pool = Pool { servers, has_untestable_server, ..Pool::default() };
@@ -145,7 +161,7 @@ mod tests {
         for (earlier, host, port, expected) in [
             (vec![], "127.0.0.1".to_owned(), open.port(), Reached(open)),
             (vec![closed], "127.0.0.1".to_owned(), open.port(), Reached(open)),
-            (vec![], closed.ip().to_string(), closed.port(), Unreachable),
+            (vec![], closed.ip().to_string(), closed.port(), Rejected),
             (vec![closed], String::new(), open.port(), Unknown),
         ] {
             let pool =
@@ -155,27 +171,35 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_accepts_nothing_is_lost_only_once_it_stops_sending() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    async fn a_server_that_keeps_sending_is_lost_only_if_it_refuses_connections() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let listener = socket.listen(0).unwrap();
         let pool = Pool { servers: vec![listener.local_addr().unwrap()], ..Pool::default() };
         let _client = TcpStream::connect(pool.servers[0]).await.unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();
         // Otherwise the last write could arrive late.
         stream.set_nodelay(true).unwrap();
-        drop(listener);
+        let _fills_the_queue = TcpStream::connect(pool.servers[0]).await.unwrap();
 
         let handshakes = Handshakes::new();
-        let sending = async {
-            while stream.write_all(b"event").await.is_ok() {
-                sleep(Duration::from_millis(20)).await;
+        let mut test_while_sending = async || {
+            let sending = async {
+                while stream.write_all(b"event").await.is_ok() {
+                    sleep(Duration::from_millis(20)).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = sending => unreachable!(),
+                result = handshakes.test_backends(&pool) => result,
             }
         };
-        tokio::select! {
-            biased;
-            () = sending => unreachable!(),
-            result = handshakes.test_backends(&pool) => assert_eq!(result, Unknown),
-        }
-        assert_eq!(handshakes.test_backends(&pool).await, Unreachable);
+        assert_eq!(test_while_sending().await, Unknown);
+        assert_eq!(handshakes.test_backends(&pool).await, Silent);
+
+        drop(listener);
+        assert_eq!(test_while_sending().await, Rejected);
     }
 
     #[tokio::test]

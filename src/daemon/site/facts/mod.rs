@@ -315,7 +315,7 @@ impl FactWatch {
 
         let passed = match result {
             Reachability::Reached(_) => Some(true),
-            Reachability::Unreachable => Some(false),
+            Reachability::Rejected | Reachability::Silent => Some(false),
             Reachability::Unknown => None,
         };
         self.send(Input::FactResult { fact, passed, took: clock::now().since(began) }).await;

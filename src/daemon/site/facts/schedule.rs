@@ -173,8 +173,7 @@ impl Schedule {
     pub(super) fn finish(&mut self, fact: &Fact, began: Timestamp, result: Reachability) {
         let Some(entry) = self.entries.get_mut(fact) else { return };
         (entry.is_running, entry.tested_at) = (false, Some(began));
-        entry.failing_since =
-            (result == Reachability::Unreachable).then(|| entry.failing_since.unwrap_or(began));
+        entry.failing_since = result.is_failure().then(|| entry.failing_since.unwrap_or(began));
 
         if let Reachability::Reached(server) = result {
             entry.prefer(server);
@@ -259,7 +258,7 @@ mod tests {
 
     #[test]
     fn a_remote_pool_is_tested_every_twenty_seconds_even_if_it_fails() {
-        for result in [reached(), Reachability::Unreachable] {
+        for result in [reached(), Reachability::Rejected] {
             assert_eq!(test_counts(remote_pools(2), 60, result, |_, _| BTreeSet::new()), [3, 3]);
         }
     }
