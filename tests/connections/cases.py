@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from harness.cloud import ELASTIC_IP
 from harness.commands import run
 from harness.network import fetch, inside
 from harness.site import CLIENT, ROUTER, ROUTER6
@@ -180,8 +181,11 @@ def a_former_masters_firewall_decides_while_the_vip_is_local(cluster: Cluster, m
             time.sleep(0.1)
         switchover.result()
 
+        master.set_listening(is_listening=True)
+        cluster.wait("the former master listens again", lambda: fetch(CLIENT, ELASTIC_IP, 80, "/") == master.name)
+
     require(observed == {True, False}, "the VIP has not left the former master during the move")
-    master.set_listening(is_listening=True)
+    cluster.wait("its port has passed a test", lambda: standby.status()["verdict"]["level"] == "ok")
 
 
 def require_resets_from_kernel(cluster: Cluster, clients: list[socket.socket]) -> None:
