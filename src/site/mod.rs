@@ -1,6 +1,7 @@
 //! Relates `vipward.toml` to the load balancer that is really running. `init`, `import`, `check` and the daemon share
 //! this view, so that they report the same gaps. `fit` derives settings from the load balancer.
 
+pub(crate) mod certbot;
 pub(crate) mod certificates;
 mod conflicts;
 pub(crate) mod container;

@@ -22,7 +22,14 @@ from sensitive_sites import Site  # noqa: E402
 LAYOUTS = {"one-vip": ["10.0.1.50"], "active-active": ["10.0.1.50", "10.0.1.51"]}
 NEW_NAME = "blog.example"
 AUTHORITY = "10.0.1.13"
-AUTHENTICATORS = {"nginx": "--nginx", "webroot": "--webroot -w /var/www/html --installer nginx"}
+WEBROOT = "--webroot -w /var/www/html --installer nginx"
+# Only the challenge of "webroot" is redirected to HTTPS.
+AUTHENTICATORS = {
+    "nginx": "--nginx --redirect",
+    "webroot": f"{WEBROOT} --redirect",
+    "plain": f"{WEBROOT} --no-redirect",
+}
+CASES = [f"{way}+{layout}" for way in ("nginx", "webroot") for layout in LAYOUTS] + ["plain+one-vip"]
 SITE = "".join(
     f"""server {{
     listen 80;
@@ -79,7 +86,7 @@ class CertbotSite(Site):
         self.install(write, sensitive.gets_page)
         first, second = self.balancers
         self.publish(ADDRESSES[first.name])
-        first.shell(f"certbot run {AUTHENTICATORS[authenticator]} --redirect -d {SERVER_NAME}")
+        first.shell(f"certbot run {AUTHENTICATORS[authenticator]} -d {SERVER_NAME}")
 
         archive = first.shell("tar -cz -C /etc letsencrypt nginx | base64")
         second.shell("base64 -d | tar -xz -C /etc; sleep 0.1; systemctl reload nginx", archive)
@@ -117,12 +124,15 @@ def run_case(name: str, layer: Path) -> None:
             # The nodes' timers may fire at the same time.
             before = {machine.name: serial(site, machine) for machine in site.balancers}
             with ThreadPoolExecutor() as pool:
-                list(pool.map(lambda machine: machine.shell(RENEW), site.balancers))
+                screens = list(pool.map(lambda machine: machine.shell(f"{RENEW} 2>&1"), site.balancers))
+            scope = "all bridged ports, because" if authenticator == "webroot" else "port 80"
+            for screen in screens:
+                require(f"new connections to {scope}" in screen, f"the hook has not borrowed {scope}:\n{screen}")
             wait_for_each("the renewal", site.balancers, lambda on: serial(site, on) not in (before[on.name], ""))
 
             site.require_clearance()
             options = "--all-ports" if authenticator == "webroot" else ""
-            add = f"certbot run {AUTHENTICATORS[authenticator]} --redirect --expand -d {SERVER_NAME} -d {NEW_NAME}"
+            add = f"certbot run {AUTHENTICATORS[authenticator]} --expand -d {SERVER_NAME} -d {NEW_NAME}"
             standby_first = sorted(site.balancers, key=lambda machine: machine is site.master())
             for machine, waiver in zip(standby_first, ("", "--accept-drift"), strict=True):
                 machine.shell(f"vipward divert {options} {waiver} -- {add}")
@@ -136,4 +146,4 @@ def run_case(name: str, layer: Path) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run_cases([f"{way}+{layout}" for way in AUTHENTICATORS for layout in LAYOUTS], run_case, __doc__))
+    sys.exit(run_cases(CASES, run_case, __doc__))

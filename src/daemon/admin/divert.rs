@@ -109,7 +109,8 @@ impl AdminHandler {
                 Some(LoanState::Held(held)) if held >= wanted => break,
                 Some(LoanState::Held(_)) if shares.count > 0 && waited < WIDENING_TIMEOUT => {}
                 Some(LoanState::Held(_)) => {
-                    return Err("this node has a worse certificate, so it gets only port 80".into());
+                    return Err("this node has a worse certificate, so it gets only port 80; copy the master's \
+                         certificate to it, and reload its load balancer".into());
                 }
                 Some(LoanState::Refused(reason)) => {
                     return Err(format!("cannot divert the connections, because {reason}"));

@@ -177,7 +177,11 @@ impl Node {
 
         let certificate = group.certificate_defect(shared, me, master);
         if let Some(defect) = certificate.filter(|_| request.ports == DivertedPorts::All) {
-            return unfit(&format_args!("{defect}, so it may borrow only port 80"));
+            return unfit(&format_args!(
+                "{defect}, so it may borrow only port 80; copy the certificate of the master {} to it, and \
+                 reload its load balancer",
+                shared.config.name(master)
+            ));
         }
         let has_drifted = !request.accepts_drift && shared.has_drifted_from(me, master);
         match has_drifted {

@@ -154,7 +154,7 @@ fn a_silent_holder_loses_the_loan() {
 fn a_worse_certificate_prevents_only_the_loan_of_all_ports() {
     let mut site = with_handshakes(Some(Valid), Some(Expired));
     borrow(&mut site, B, All, false);
-    assert_refused(&site, "only port 80");
+    assert_refused(&site, "only port 80; copy the certificate of the master");
 
     borrow(&mut site, B, Challenge, false);
     pass(&mut site, 2);

@@ -31,8 +31,8 @@ use hyper_util::rt::TokioIo;
 pub use pool::{Gate, Pool};
 pub use target::{HttpOptions, HttpTarget, HttpTargetError, INVALID_LENGTH, ProxyProtocol, Trust};
 pub use tls::{
-    Certificate, CertificateValidity, Presented, TrustStore, certificate_problem,
-    presented_certificate,
+    Certificate, CertificateValidity, Presented, TrustStore, certificate_names,
+    certificate_problem, presented_certificate,
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
