@@ -520,6 +520,36 @@ fn the_probe_prefers_a_request_that_reaches_a_backend() {
 }
 
 #[test]
+fn the_probe_prefers_a_redirect_to_a_rejected_request() {
+    on_node(|node| {
+        serve("127.0.0.1:81".parse().unwrap(), |_| http(404, "", ""));
+        let client_certificates = "ssl_client_certificate ROOT/site.pem; ssl_verify_client on;";
+        let redirect = "301 https://$host$request_uri";
+
+        for (rule, on_port_80, probed) in [
+            (client_certificates, redirect, "http://10.0.1.60:80/"),
+            ("", redirect, "http://10.0.1.60:80/"),
+            ("", "200", "https://10.0.1.60:443/"),
+        ] {
+            node.start_nginx(&format!(
+                "server {{ listen 80; return {on_port_80}; }}
+                 server {{ listen 443 ssl; server_name shop.example; {rule} ssl_certificate ROOT/site.pem;
+                           ssl_certificate_key ROOT/site.pem; location / {{ proxy_pass http://127.0.0.1:81; }} }}"
+            ));
+            let (_, file) = node.init(LAN);
+            node.assert_has(
+                &file,
+                &[
+                    &format!("probe.http = {{ url = \"{probed}\", host = \"shop.example\""),
+                    "name = \"web-site\"\nhttp = { url = \"https://127.0.0.1:443/\"",
+                ],
+            );
+            node.assert_has(&node.check(&file).stdout, &["probe of group web: passes"]);
+        }
+    });
+}
+
+#[test]
 fn a_client_error_is_expected_only_if_the_load_balancer_cannot_have_sent_it() {
     on_node(|node| {
         serve("127.0.0.1:81".parse().unwrap(), |_| http(403, "", ""));

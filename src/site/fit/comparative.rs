@@ -35,6 +35,7 @@ impl Probe {
 impl Subject<'_> {
     /// Returns `None` unless the check passes and is harmless. The daemon then looks for a request to supply.
     pub(crate) fn comparative_check(&mut self, group: &str, probe: &Probe) -> Option<CheckTable> {
+        let probe = probe.for_check();
         if probe.is_assumed() || probe.request.is_malformed {
             return None;
         }

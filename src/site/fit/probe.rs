@@ -9,7 +9,7 @@ use vipward_discovery::{Listener, Protocol, Route, Site};
 use vipward_sys::http::HttpTarget;
 
 use super::choice::PUBLIC_PORTS;
-use super::request::{Failure, Request};
+use super::request::{BAD_REQUEST, Failure, Request};
 use super::route::route_of;
 use super::{Subject, may_speak_http};
 use crate::site::{client_address, port_ranges};
@@ -33,6 +33,8 @@ pub(crate) struct Probe {
     pub(crate) port: u16,
     /// The listener that receives the request, if it is known.
     pub(super) listener: Option<Listener>,
+    /// The rejected request that this redirect replaces.
+    replaced: Option<Box<Probe>>,
 }
 
 impl Probe {
@@ -52,12 +54,18 @@ impl Probe {
             outcome: Outcome::Assumed,
             port: target.port(),
             listener: None,
+            replaced: None,
         }
     }
 
     fn of(listener: &Listener, request: Request, outcome: Outcome) -> Self {
         let (timeout, port) = (VipProbe::DEFAULT_TIMEOUT, listener.address.port());
-        Self { request, timeout, outcome, port, listener: Some(listener.clone()) }
+        Self { request, timeout, outcome, port, listener: Some(listener.clone()), replaced: None }
+    }
+
+    /// The request that tests the site best. A check may send a rejected one, because it connects from loopback.
+    pub(super) fn for_check(&self) -> &Self {
+        self.replaced.as_deref().unwrap_or(self)
     }
 
     pub(super) fn is_assumed(&self) -> bool {
@@ -71,7 +79,7 @@ impl Probe {
 
     /// Which site was chosen, if the listener has several.
     pub(super) fn describe_choice(&self) -> Option<String> {
-        let sites = &self.listener.as_ref()?.frontend.sites;
+        let sites = &self.for_check().listener.as_ref()?.frontend.sites;
         // The default backend is a site of its own if no name leads to it.
         let count = sites.len() + usize::from(sites.iter().all(|site| site.is_secondary));
         let site = self.request.host.as_deref().unwrap_or("the default server");
@@ -143,6 +151,22 @@ enum Outcome {
 }
 
 impl Outcome {
+    /// The response's status, unless it was a success or is unknown.
+    fn status(self) -> Option<u16> {
+        match self {
+            Self::BackendError(status)
+            | Self::Inconclusive(status)
+            | Self::PlainRedirect(status)
+            | Self::LocalStatus(status) => Some(status),
+            Self::Malformed => Some(BAD_REQUEST),
+            Self::Forwarded
+            | Self::Passes
+            | Self::LocalContent
+            | Self::Untested
+            | Self::Assumed => None,
+        }
+    }
+
     /// Judges the result of a request that accepts only 2xx. Returns `None` if the request is unusable.
     fn of(result: &Result<(), Failure>, request: &Request, listener: &Listener) -> Option<Self> {
         let may_be_cached =
@@ -223,8 +247,36 @@ impl Subject<'_> {
             }
         }
 
+        let is_rejected = |probe: &&Probe| matches!(probe.outcome.status(), Some(BAD_REQUEST..));
+        if let Some((rejected, ip)) = best.as_ref().filter(is_rejected).zip(bare_ip) {
+            best = self.redirect_instead_of(rejected, ip).or(best);
+        }
+
         self.warn_about_probe(best.as_ref());
         best
+    }
+
+    /// A request for the same site that gets a redirect, because fail2ban and similar tools ban a client that keeps
+    /// getting errors. A default page is no substitute: its port may be closed to clients.
+    fn redirect_instead_of(&self, rejected: &Probe, ip: IpAddr) -> Option<Probe> {
+        let is_on_vip =
+            |listener: &&Listener| !self.destinations.contains(&ip) || listener.accepts(ip);
+        let redirect = self.services().filter(is_on_vip).find_map(|listener| {
+            let port = listener.address.port();
+            if port == rejected.port || !PUBLIC_PORTS.contains(&port) {
+                return None;
+            }
+
+            let request = Request {
+                host: rejected.request.host.clone(),
+                proxy_protocol: listener.frontend.proxy_protocol,
+                status: vec![ROOT_STATUSES],
+                ..Request::root(SocketAddr::new(ip, port), uses_tls(listener)?)
+            };
+            let probe = test_request(request, listener, client_address(listener, &self.local)?)?;
+            matches!(probe.outcome.status(), Some(300..400)).then_some(probe)
+        })?;
+        Some(Probe { replaced: Some(Box::new(rejected.clone())), ..redirect })
     }
 
     /// The best form of `request` on one listener.
