@@ -13,6 +13,7 @@ Python's standard library alone, since nothing else is on every image: hence the
 import base64
 import fcntl
 import glob
+import grp
 import gzip
 import hashlib
 import hmac
@@ -240,20 +241,22 @@ def default_package(packages: dict[str, dict[str, str]]) -> "dict[str, str] | No
     return None
 
 
-def belong(descriptor, mode, owner):
-    """Gives an open file its mode and its owner."""
+def belong(descriptor, mode, owner, group):
+    """Gives an open file its mode, its owner and its group."""
     os.fchmod(descriptor, mode)
     if owner:
         user = pwd.getpwnam(owner)
         os.fchown(descriptor, user.pw_uid, user.pw_gid)
+    if group:
+        os.fchown(descriptor, -1, grp.getgrnam(group).gr_gid)
 
 
-def write(path, content, mode, owner=None):
+def write(path, content, mode, owner=None, group=None):
     """Makes the file so, at once or not at all. Whether it was different."""
     try:
         with open(path, "rb") as file:
             if file.read() == content:
-                belong(file.fileno(), mode, owner)  # A person may have copied it.
+                belong(file.fileno(), mode, owner, group)  # A person may have copied it.
                 return False
     except FileNotFoundError:
         os.makedirs(os.path.dirname(path), exist_ok=True)
@@ -261,7 +264,7 @@ def write(path, content, mode, owner=None):
     if os.path.exists(fresh):
         os.remove(fresh)
     with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
-        belong(file.fileno(), mode, owner)
+        belong(file.fileno(), mode, owner, group)
         file.write(content)
         file.flush()
         os.fsync(file.fileno())
@@ -401,7 +404,7 @@ def configure():
         subprocess.run(["vipward", "wait", "--timeout", "60s"], check=False)
     # All of them, whether or not the first has changed.
     changed = any([
-        write(CONFIGURATION, wanted["configuration"].encode(), 0o644),
+        write(CONFIGURATION, wanted["configuration"].encode(), 0o640, group="vipward"),
         write(KEY, key.strip().encode() + b"\n", 0o600, "vipward"),
     ])
     run("systemctl", "enable", "--quiet", "vipward")

@@ -344,14 +344,24 @@ def restore(files: dict[Path, bytes | None]) -> None:
         elif content != read(path):
             temporary = path.with_name(f"{path.name}.new")
             with temporary.open("wb") as file:
+                copy_access(path, file.fileno())
                 file.write(content)
                 file.flush()
                 os.fsync(file.fileno())
-            temporary.chmod(0o644)
             temporary.replace(path)
 
     require("systemctl", "daemon-reload")
     require("vipward", "reload")
+
+
+def copy_access(source: Path, descriptor: int) -> None:
+    """vipward.toml is private, and the daemon reads it through its group. Only a drop-in can be missing."""
+    if source.exists():
+        status = source.stat()
+        os.fchown(descriptor, status.st_uid, status.st_gid)
+        os.fchmod(descriptor, status.st_mode & 0o777)
+    else:
+        os.fchmod(descriptor, 0o644)
 
 
 def refusal(reload: Json) -> str:

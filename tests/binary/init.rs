@@ -122,7 +122,7 @@ fn check_cloud_ends_with_its_result_also_for_an_invalid_file() {
 }
 
 #[test]
-fn a_joined_node_gets_the_same_files_and_the_key_stays_private() {
+fn a_joined_node_gets_the_same_files_and_they_stay_private() {
     let work = tempfile::tempdir().unwrap();
     let [first, second, token] = ["first", "second", "token"].map(|name| work.path().join(name));
     let ran = init(&first, LAN).exits(0);
@@ -139,8 +139,8 @@ fn a_joined_node_gets_the_same_files_and_the_key_stays_private() {
 
     for directory in [&first, &second] {
         assert_eq!(names(directory), ["cluster.key", "kernel-addresses.conf", "vipward.toml"]);
-        let mode = fs::metadata(directory.join("cluster.key")).unwrap().permissions().mode();
-        assert_eq!(mode & 0o7777, 0o600);
+        let mode = |name| fs::metadata(directory.join(name)).unwrap().permissions().mode() & 0o7777;
+        assert_eq!(["cluster.key", "vipward.toml"].map(mode), [0o600, 0o640]);
     }
     for name in names(&first) {
         assert_eq!(fs::read(first.join(&name)).unwrap(), fs::read(second.join(&name)).unwrap());

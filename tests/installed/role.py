@@ -175,6 +175,8 @@ def added_vip(deployment: Deployment) -> None:
     for name in NODES:
         keys = cluster.shell(name, "cat /etc/vipward/cluster.key*")
         require(keys == deployment.key.read_text(), f"{name} lacks the new key file, or has a copy of the old one")
+        access = cluster.shell(name, "stat -c '%U:%G %a' /etc/vipward/vipward.toml*").strip()
+        require(access == "root:vipward 640", f"vipward.toml is not private on {name}: {access}")
     deployment.require_no_page()
 
 

@@ -153,9 +153,11 @@ class NodeScript(unittest.TestCase):
 
     def test_a_refused_file_is_restored(self):
         node.CONFIGURATION.write_text("old")
+        node.CONFIGURATION.chmod(0o640)
         self.documents["reload"] = {"accepted": False, "problems": ["[state] cannot be changed by a reload"]}
         self.assertIn("'Change a setting'", node.respond("configure", {"sha256": ""})["error"])
         self.assertEqual((node.CONFIGURATION.read_text(), self.commands[-1]), ("old", "vipward reload"))
+        self.assertEqual(node.CONFIGURATION.stat().st_mode & 0o777, 0o640)
 
     def test_an_error_omits_the_output_of_setup_and_signatures(self):
         self.assertEqual(node.respond("configure", {"sha256": ""}), {"error": "no https://host/deb"})

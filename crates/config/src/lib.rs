@@ -137,7 +137,7 @@ fn unreadable(error: io::Error) -> String {
             "does not exist; create it, or specify a different file with --config".to_owned()
         }
         io::ErrorKind::PermissionDenied => {
-            "is not readable by this user; run as the file's owner, or grant read permission"
+            "is not readable by this user; use sudo, or, for the daemon, give the file the group vipward and mode 640"
                 .to_owned()
         }
         _ => format!("cannot be read: {error}"),

@@ -13,12 +13,14 @@ pub(super) struct NewFile {
     pub(super) mode: u32,
     /// The owner's user ID. Default: the current user.
     pub(super) owner: Option<u32>,
+    /// The group's ID. Default: the current user's.
+    pub(super) group: Option<u32>,
 }
 
 impl NewFile {
     /// A file that all users may read.
     pub(super) fn public(path: PathBuf, contents: String) -> Self {
-        Self { path, contents, mode: 0o644, owner: None }
+        Self { path, contents, mode: 0o644, owner: None, group: None }
     }
 
     fn is_present(&self) -> bool {
@@ -89,7 +91,7 @@ fn create(file: &NewFile, created: &mut Vec<PathBuf>) -> io::Result<()> {
     // Only the owner can read a temporary file.
     let mut temporary = NamedTempFile::new_in(directory)?;
     temporary.write_all(file.contents.as_bytes())?;
-    fchown(temporary.as_file(), file.owner, None)?;
+    fchown(temporary.as_file(), file.owner, file.group)?;
     temporary.as_file().set_permissions(Permissions::from_mode(file.mode))?;
     temporary.as_file().sync_all()?;
 

@@ -22,7 +22,7 @@ pub(super) const SYSTEM_DIRECTORY: &str = "/etc/vipward";
 /// Where the files are written.
 pub(super) enum Target {
     /// The system directories of this machine, which is one of the nodes.
-    Node { service_user: u32 },
+    Node { service_user: u32, service_group: u32 },
     /// A directory, for installation by other means.
     Directory(PathBuf),
 }
@@ -50,13 +50,17 @@ impl Target {
                 "writing to {SYSTEM_DIRECTORY} requires root; use sudo, or choose a directory with --dir"
             )));
         }
-        let service_user = Accounts::read().uid(SERVICE_USER).ok_or_else(|| {
+        let accounts = Accounts::read();
+        let missing = |kind: &str| {
             Failure::Failed(format!(
-                "the user {SERVICE_USER} does not exist; install the package first, or only write the \
+                "the {kind} {SERVICE_USER} does not exist; install the package first, or only write the \
                  files with --dir"
             ))
-        })?;
-        Ok(Self::Node { service_user })
+        };
+        Ok(Self::Node {
+            service_user: accounts.uid(SERVICE_USER).ok_or_else(|| missing("user"))?,
+            service_group: accounts.gid(SERVICE_USER).ok_or_else(|| missing("group"))?,
+        })
     }
 
     pub(super) fn is_node(&self) -> bool {
@@ -107,9 +111,11 @@ impl Target {
         let config = validate(token).map_err(Failure::Usage)?;
         let mut warnings: Vec<String> = config.warnings.iter().map(describe).collect();
 
-        let (node, owner) = match self {
-            Self::Node { service_user } => (Some(self.identify(&config)?), Some(*service_user)),
-            Self::Directory(_) => (None, None),
+        let (node, owner, group) = match self {
+            Self::Node { service_user, service_group } => {
+                (Some(self.identify(&config)?), Some(*service_user), Some(*service_group))
+            }
+            Self::Directory(_) => (None, None, None),
         };
         let access = match &node {
             Some(node) => access::to_grant(&config, node.me, token.access.as_ref())
@@ -119,8 +125,13 @@ impl Target {
         let examination = node.as_ref().map(|node| site::examine(node, &access));
         let examination = examination.transpose()?.unwrap_or_default();
 
-        let key =
-            NewFile { path: self.path(KEY_FILE), contents: token.key.clone(), mode: 0o600, owner };
+        let key = NewFile {
+            path: self.path(KEY_FILE),
+            contents: token.key.clone(),
+            mode: 0o600,
+            owner,
+            group: None,
+        };
         let mut new = vec![key];
         new.extend(
             aws_files.into_iter().map(|(name, text)| NewFile::public(self.path(name), text)),
@@ -144,8 +155,9 @@ impl Target {
         let certbot =
             node.as_ref().map(|node| certbot::examine(&config, node.me)).unwrap_or_default();
         new.extend(certbot.hooks);
-        // Last, because the unit does not start without this file.
-        new.push(NewFile::public(self.path(CONFIG_FILE), token.configuration.clone()));
+        // Last, because the unit does not start without this file. Its URLs, headers and commands may contain secrets.
+        let (path, contents) = (self.path(CONFIG_FILE), token.configuration.clone());
+        new.push(NewFile { path, contents, mode: 0o640, owner: None, group });
 
         let blocked = new.iter().filter(|file| file.is_blocked()).map(|file| file.path.clone());
         self.refuse_to_overwrite(&blocked.collect::<Vec<_>>())?;

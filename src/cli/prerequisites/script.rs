@@ -98,7 +98,7 @@ impl Prerequisites<'_> {
     /// The role comes last, so that a running daemon finds everything in place when it gets its permissions.
     fn plan(&self, balancers: &[&Node], service: &Ports) -> Vec<String> {
         if balancers.is_empty() {
-            let note = "Grant the policy that `vipward check --iam-policy` prints to the load balancers' credentials.";
+            let note = "Grant the policy that `sudo vipward check --iam-policy` prints to the load balancers' credentials.";
             return [self.storage(), vec![call("note", &[&note])]].concat();
         }
 

@@ -1,6 +1,7 @@
 //! The access to private files that `init` and `init --join` grant to the service.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use super::{ENVIRONMENT, LAN, Node, on_node};
 use crate::fixture::command;
@@ -99,5 +100,23 @@ fn a_node_without_the_group_cannot_join_because_its_service_would_not_start() {
         let (has_joined, error) = join_again(node, "sed -i /^web/d ROOT/etc/group");
         assert!(!has_joined && error.contains("\"web\", which does not exist"), "{error}");
         assert!(fs::metadata("/etc/vipward").is_err());
+    });
+}
+
+#[test]
+fn only_root_and_the_service_can_read_a_new_configuration() {
+    on_node(|node| {
+        let access = || {
+            let file = fs::metadata("/etc/vipward/vipward.toml").unwrap();
+            (file.mode() & 0o7777, file.uid(), file.gid())
+        };
+        prepare(node, "chmod 644 users");
+        init(node);
+        assert_eq!(access(), (0o640, 0, 4711));
+        assert!(join_again(node, "true").0);
+        assert_eq!(access(), (0o640, 0, 4711));
+
+        let (has_joined, error) = join_again(node, "sed -i /vipward/d ROOT/etc/group");
+        assert!(!has_joined && error.contains("the group vipward does not exist"), "{error}");
     });
 }

@@ -18,7 +18,9 @@
   ansible.builtin.copy:
     src: "{{ vipward_config }}"
     dest: /etc/vipward/vipward.toml
-    mode: "0644"
+    owner: root
+    group: vipward
+    mode: "0640"
     backup: "{{ vipward_was_running }}"
   register: vipward_config_copy
 
