@@ -225,7 +225,7 @@ pub(super) enum Command {
         state: OnOff,
         #[command(flatten)]
         node: NodeSelector,
-        /// After `on`, wait until this node's client connections have drained.
+        /// After `on`, wait until no group needs this node, and its client connections have drained.
         #[arg(long)]
         wait: bool,
         /// With `--wait`, fail after this duration. The node stays in maintenance mode.

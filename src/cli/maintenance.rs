@@ -1,14 +1,15 @@
-//! `vipward maintenance on --wait`, which returns when the node's client connections have drained.
+//! `vipward maintenance on --wait`, which returns when no group needs the node, and its client connections have drained.
 
 use std::time::Duration;
 
-use crate::site::connection_count;
 use tokio::time::{Instant, sleep, timeout};
 use vipward_admin::api::{Client, MaintenanceCommand, OperatorCommand, StatusDocument};
 use vipward_core::Standing;
 
 use super::operator::{OperatorArgs, exit_code};
+use super::print::StatusLine;
 use super::{Exit, print};
+use crate::site::connection_count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -16,9 +17,12 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// reported that it forwards them, and then once a second.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 
-/// What one status shows about the node's connections.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Connections {
+/// What one status shows about the node.
+#[derive(Clone, Debug, Eq, PartialEq)]
+enum Observation {
+    /// A group needs the node, for this reason.
+    Needed(String),
+    /// No group needs the node, which has this many open connections.
     Open(u32),
     /// The daemon does not respond, or knows no master that could report to it.
     Unknown,
@@ -50,50 +54,68 @@ pub(super) async fn enable_and_wait(
         Err(error) => return print::failure(args.json, &error, exit_code(&error)),
     };
     // Without `seamless`, no connection outlasts a move.
-    if status.bridges.is_empty() {
+    if status.bridges.is_empty() && observe(&client).await == Observation::Open(0) {
         return args.print_success(&enabled);
     }
 
     // The daemon's message may have a warning, which must not wait.
     print::err(enabled);
-    match wait(&client, &status.node, limit).await {
-        Ok(()) => args.print_success(&format!(
-            "{} is in maintenance mode, and its connections have drained",
-            status.node
-        )),
+    let result = if status.bridges.is_empty() {
+        "no group needs it"
+    } else {
+        "its connections have drained"
+    };
+    match wait(&client, &status, limit).await {
+        Ok(()) => {
+            args.print_success(&format!("{} is in maintenance mode, and {result}", status.node))
+        }
         Err(reason) => print::failure(args.json, reason, Exit::Failed),
     }
 }
 
-fn connections(status: &StatusDocument) -> Connections {
+async fn observe(client: &Client) -> Observation {
+    let Ok(Ok(status)) = timeout(STATUS_TIMEOUT, client.status()).await else {
+        return Observation::Unknown;
+    };
     if status.standing != Standing::Maintenance {
-        return Connections::BackInService;
+        return Observation::BackInService;
+    }
+    if let Some(need) = status.needed {
+        return Observation::Needed(need);
     }
 
-    let has_master =
-        |name: &str| status.groups.iter().any(|group| group.name == name && group.master.is_some());
-    match status.bridges.iter().all(|bridge| has_master(&bridge.group)) {
-        true => Connections::Open(
-            status.bridges.iter().map(|it| it.serving).fold(0, u32::saturating_add),
-        ),
-        false => Connections::Unknown,
+    let has_master = |name: &str| status.group(name).is_some_and(|group| group.master.is_some());
+    if !status.bridges.iter().all(|bridge| has_master(&bridge.group)) {
+        return Observation::Unknown;
     }
+    Observation::Open(
+        status.bridges.iter().map(|bridge| bridge.serving).fold(0, u32::saturating_add),
+    )
 }
 
-async fn wait(client: &Client, node: &str, limit: Duration) -> Result<(), String> {
-    let (started, mut has_announced) = (Instant::now(), false);
-    let mut drain = Drain { node, limit, zero_since: None };
-    loop {
-        let status = timeout(STATUS_TIMEOUT, client.status()).await.ok().and_then(Result::ok);
-        let seen = status.as_ref().map_or(Connections::Unknown, connections);
+async fn wait(client: &Client, status: &StatusDocument, limit: Duration) -> Result<(), String> {
+    let drain_time = status.groups.iter().filter_map(|group| group.drain_s).max();
+    let drain_time = Duration::from_secs(drain_time.unwrap_or_default());
+    let mut drain = Drain { node: &status.node, limit, drain_time, zero_since: None };
 
-        match drain.judge(seen, started.elapsed())? {
+    let (started, mut line, mut announced) = (Instant::now(), StatusLine::default(), None);
+    loop {
+        let (seen, now) = (observe(client).await, started.elapsed());
+        match drain.judge(&seen, now)? {
             Progress::Done => return Ok(()),
-            Progress::Waiting(state) if !has_announced => {
-                print::err(format_args!("waiting: {state}"));
-                has_announced = true;
+            Progress::Settling => line.clear(),
+            Progress::Waiting(state) => {
+                // A log gets a line for each new reason, but not for each count.
+                let is_draining = matches!(seen, Observation::Open(_));
+                let reason = if is_draining { Observation::Open(1) } else { seen };
+                if is_draining && StatusLine::is_available() {
+                    line.show(&format!("waiting: {state}{}", drain.time_left(now)));
+                } else if announced.as_ref() != Some(&reason) {
+                    line.clear();
+                    print::err(format_args!("waiting: {state}"));
+                }
+                announced = Some(reason);
             }
-            Progress::Waiting(_) | Progress::Settling => {}
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -112,23 +134,38 @@ enum Progress {
 struct Drain<'a> {
     node: &'a str,
     limit: Duration,
+    /// The master has started this timer before the wait, so the connections end no later.
+    drain_time: Duration,
     zero_since: Option<Duration>,
 }
 
 impl Drain<'_> {
+    /// The end of a sentence about the open connections.
+    fn time_left(&self, now: Duration) -> String {
+        let until = |end: Duration| {
+            humantime::format_duration(Duration::from_secs(end.saturating_sub(now).as_secs() + 1))
+        };
+        if now < self.drain_time && self.drain_time <= self.limit {
+            format!(", for at most {}", until(self.drain_time))
+        } else {
+            format!("; timeout in {}", until(self.limit))
+        }
+    }
+
     /// A count of zero is given time to settle even after the limit.
-    fn judge(&mut self, seen: Connections, now: Duration) -> Result<Progress, String> {
+    fn judge(&mut self, seen: &Observation, now: Duration) -> Result<Progress, String> {
         let node = self.node;
         let state = match seen {
-            Connections::Open(0) => {
+            Observation::Open(0) => {
                 let has_settled = now >= *self.zero_since.get_or_insert(now) + SETTLING_TIME;
                 return Ok(if has_settled { Progress::Done } else { Progress::Settling });
             }
-            Connections::Open(count) => format!("{node} still serves {}", connection_count(count)),
-            Connections::Unknown => {
+            Observation::Open(count) => format!("{node} still serves {}", connection_count(*count)),
+            Observation::Needed(reason) => format!("{node} is still needed, because {reason}"),
+            Observation::Unknown => {
                 format!("it is unknown whether {node} still serves connections")
             }
-            Connections::BackInService => return Err(format!("{node} has left maintenance mode")),
+            Observation::BackInService => return Err(format!("{node} has left maintenance mode")),
         };
 
         self.zero_since = None;
@@ -142,13 +179,33 @@ impl Drain<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::Connections::{BackInService, Open, Unknown};
+    use super::Observation::{BackInService, Needed, Open, Unknown};
     use super::*;
 
+    fn drain(seconds: u64) -> Drain<'static> {
+        let (limit, drain_time) = (Duration::from_secs(60), Duration::from_secs(seconds));
+        Drain { node: "lb-a", limit, drain_time, zero_since: None }
+    }
+
+    #[test]
+    fn the_countdown_shows_whichever_limit_comes_next() {
+        for (drain_time, now, expected) in [
+            (30, 10, ", for at most 20s"),
+            (30, 40, "; timeout in 20s"),
+            (300, 10, "; timeout in 50s"),
+        ] {
+            assert_eq!(
+                drain(drain_time).time_left(Duration::from_millis(now * 1000 + 1)),
+                expected
+            );
+        }
+    }
+
     /// Waits with a limit of a minute. `at` gives the observation for each second. Also returns the seconds waited.
-    fn waited(at: fn(u64) -> Connections) -> (Result<Progress, String>, u64) {
-        let mut drain = Drain { node: "lb-a", limit: Duration::from_secs(60), zero_since: None };
-        let mut results = (0..100).map(|now| (drain.judge(at(now), Duration::from_secs(now)), now));
+    fn waited(at: fn(u64) -> Observation) -> (Result<Progress, String>, u64) {
+        let mut drain = drain(30);
+        let mut results =
+            (0..100).map(|now| (drain.judge(&at(now), Duration::from_secs(now)), now));
         results.find(|(result, _)| matches!(result, Ok(Progress::Done) | Err(_))).unwrap()
     }
 
@@ -160,8 +217,9 @@ mod tests {
 
     #[test]
     fn the_wait_fails_unless_the_connections_are_known_to_have_ended() {
-        type Case = (fn(u64) -> Connections, &'static str, u64);
-        let cases: [Case; 3] = [
+        type Case = (fn(u64) -> Observation, &'static str, u64);
+        let cases: [Case; 4] = [
+            (|_| Needed("of web".into()), "timed out after 1m: lb-a is still needed", 60),
             (|_| Open(2), "timed out after 1m: lb-a still serves 2 connections", 60),
             (|_| Unknown, "timed out after 1m: it is unknown", 60),
             (|second| if second < 9 { Open(2) } else { BackInService }, "lb-a has left", 9),

@@ -59,3 +59,35 @@ pub(super) fn failure(as_json: bool, message: impl Display, exit: Exit) -> Exit 
 pub(super) fn err(line: impl Display) {
     let _ = writeln!(io::stderr(), "{}", wrapped(line, io::stderr()));
 }
+
+/// A line on stderr's terminal that each update replaces. It is erased when it is dropped.
+#[derive(Default)]
+pub(super) struct StatusLine {
+    is_shown: bool,
+}
+
+impl StatusLine {
+    pub(super) fn is_available() -> bool {
+        wrap::terminal_size(io::stderr()).is_some()
+    }
+
+    /// Cuts the text to the window, because a wrapped line could not be replaced.
+    pub(super) fn show(&mut self, text: &str) {
+        let Some((width, _)) = wrap::terminal_size(io::stderr()) else { return };
+        let text: String = text.chars().take(width - 1).collect();
+        let _ = write!(io::stderr(), "\r{text}\x1b[K");
+        self.is_shown = true;
+    }
+
+    pub(super) fn clear(&mut self) {
+        if std::mem::take(&mut self.is_shown) {
+            let _ = write!(io::stderr(), "\r\x1b[K");
+        }
+    }
+}
+
+impl Drop for StatusLine {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}

@@ -200,3 +200,20 @@ fn stopping_is_not_called_safe_while_a_weighted_check_fails_on_the_new_master() 
     assert!(advice.contains("a weighted check is not passing on lb-b"), "{advice}");
     assert!(!advice.contains("safe to stop"), "{advice}");
 }
+
+#[test]
+fn a_repeated_wait_for_maintenance_fails_until_the_vip_has_left() {
+    let cluster = Cluster::settled();
+    let wait = |timeout| ["maintenance", "on", "--wait", "--timeout", timeout];
+    cluster.cloud.faults(&serde_json::json!({"black_hole": true}));
+    cluster.ask(0, &wait("1s")).exits(1);
+    cluster.wait_status(0, "knows its successor", |status| status["groups"][0]["master"] == "lb-b");
+
+    let refusal = cluster.ask(0, &wait("1s")).exits(1).stderr;
+    assert!(refusal.contains("timed out after 1s: lb-a is still needed"), "{refusal}");
+    assert_eq!(cluster.cloud.holder().as_deref(), Some("eni-0aaa"));
+
+    cluster.cloud.no_faults();
+    cluster.ask(0, &wait("1m")).exits(0);
+    assert_eq!(cluster.cloud.holder().as_deref(), Some("eni-0bbb"));
+}

@@ -73,7 +73,12 @@ impl Departure {
         };
 
         if let Some((group, need)) = status.need_for(self.node) {
-            format!("{keep}: {}", self.describe_need(group, need, names))
+            let has_moved = self.moved.iter().any(|(id, _)| *id == group);
+            if has_moved && need == Need::Master {
+                format!("{keep}: {node} is again master of {}", names.group(group))
+            } else {
+                format!("{keep}: {}", describe_need(self.node, group, need, names))
+            }
         } else if status.groups.iter().any(|group| group.seamless) {
             // Established connections may also remain from an earlier move.
             format!(
@@ -85,30 +90,33 @@ impl Departure {
             format!("It is now safe to stop the load balancer on {node}")
         }
     }
+}
 
-    fn describe_need(&self, group: GroupId, need: Need, names: &Names) -> String {
-        let (node, name) = (names.node(self.node), names.group(group));
-        let has_moved = self.moved.iter().any(|(id, _)| *id == group);
+/// Why a group needs this node, which `maintenance on --wait` waits for.
+pub(super) fn own_need(status: &Status, names: &Names) -> Option<String> {
+    let (group, need) = status.need_for(names.me)?;
+    Some(describe_need(names.me, group, need, names))
+}
 
-        match need {
-            Need::Master if has_moved => format!("{node} is again master of {name}"),
-            Need::Master => format!("{node} is still master of {name}"),
-            Need::Traffic => format!("the traffic of {name} has not left it yet"),
-            Need::NoReliableMaster => {
-                format!("no other node serves {name} reliably; see `sudo vipward status`")
-            }
-            Need::Vote => format!("{name} needs its vote, so do not restart or stop {node}"),
-            Need::WeakMaster(master) => format!(
-                "a weighted check is not passing on {}, which may be unable to serve; see `sudo vipward status` there",
-                names.node(master)
-            ),
-            Need::Failback => {
-                format!("{name} can fail back to {node} unless that node is in maintenance mode")
-            }
-            Need::Unknown => format!(
-                "it may still get traffic, and its heartbeats do not reach this node; see `sudo vipward status` on {node}"
-            ),
+fn describe_need(node: NodeId, group: GroupId, need: Need, names: &Names) -> String {
+    let (node, name) = (names.node(node), names.group(group));
+    match need {
+        Need::Master => format!("{node} is still master of {name}"),
+        Need::Traffic => format!("the traffic of {name} has not left it yet"),
+        Need::NoReliableMaster => {
+            format!("no other node serves {name} reliably; see `sudo vipward status`")
         }
+        Need::Vote => format!("{name} needs its vote, so do not restart or stop {node}"),
+        Need::WeakMaster(master) => format!(
+            "a weighted check is not passing on {}, which may be unable to serve; see `sudo vipward status` there",
+            names.node(master)
+        ),
+        Need::Failback => {
+            format!("{name} can fail back to {node} unless that node is in maintenance mode")
+        }
+        Need::Unknown => format!(
+            "it may still get traffic, and its heartbeats do not reach this node; see `sudo vipward status` on {node}"
+        ),
     }
 }
 

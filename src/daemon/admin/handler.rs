@@ -166,7 +166,11 @@ impl AdminHandler {
         );
 
         document.ignored_facts.clone_from(&config.ignored_facts);
+        document.needed = super::departure::own_need(&status, &names);
         for group in &mut document.groups {
+            let configured = config.groups.iter().find(|configured| configured.name == group.name);
+            group.drain_s = configured
+                .and_then(|configured| Some(configured.seamless.as_ref()?.drain.as_secs()));
             group.probe = vip_probe::current(&self.probes.borrow(), &config, &group.name);
         }
 

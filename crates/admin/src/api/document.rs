@@ -41,6 +41,8 @@ pub struct StatusDocument {
     pub standing: String,
     /// The reason and the fix, if this node cannot become master or ranks behind other candidates.
     pub standing_reason: Option<String>,
+    /// Why a group needs this node or its load balancer; null if none does. Draining connections do not count.
+    pub needed: Option<String>,
     /// The time until this node may vote. A restarted daemon must wait briefly before voting.
     pub muted_ms: u64,
     /// This node's configuration digest.
@@ -213,6 +215,8 @@ pub struct GroupDocument {
     pub held: Option<ReservationDocument>,
     /// What this node does with the VIPs if it loses quorum as master: `hold` (keep) or `release`.
     pub on_isolation: String,
+    /// The configured `drain` time; null without `seamless`.
+    pub drain_s: Option<u64>,
     /// The state of the arbiter, which is the tiebreaker record in S3 or DynamoDB.
     pub arbiter: Option<ArbiterDocument>,
     /// The group's health status.

@@ -63,6 +63,7 @@ impl StatusDocument {
             verdict: status.verdict.first().map(|worst| around.verdict(worst)),
             standing: Standing::as_str(status.standing).to_owned(),
             standing_reason: status.standing_reason.as_deref().map(str::to_owned),
+            needed: None,
             muted_ms: millis(status.muted),
             digest: status.digest.to_string(),
             reference: status.reference.map(|it| ReferenceDocument {
@@ -190,6 +191,7 @@ impl StatusContext<'_> {
                 OnIsolation::Hold => "hold".to_owned(),
                 OnIsolation::Release => RELEASE.to_owned(),
             },
+            drain_s: None,
             verdict: None,
             probe: None,
             tested: group.probe.as_ref().map(|(node, report)| self.tested(*node, report)),

@@ -261,22 +261,14 @@ fn the_status_document_has_the_documented_format() {
     let warnings = serde_json::json!([
         {"name":"reboot-quarantine","node":"lb-b","message":"lb-b would be quarantined","minor":false},
         {"name":"consistency-unmatched","node":"lb-a","message":"no file matches `/etc/ngnix/*`","minor":true}]);
-    let expected = json!({
-        "cluster":"web-prod","node":"lb-a","links":["10.0.1.10:7400","10.0.9.10:7400"],"version":"0.1.0","verdict":verdict,
-        "boot":"00000000000000000000000000000007","standing":"ready",
-        "standing_reason":null,"muted_ms":0,"digest":digest,
-        "reference":{"digest":digest,"version":"42.1","consistent":true,"changed":null,"advice":null},
-        "groups":[{"name":"web","role":"master","term":42,"master":"lb-a","lease_left_ms":512,
-            "priority":200,"effective_priority":150,"quorum":true,"held":null,"on_isolation":"hold",
+    let groups = json!([{"name":"web","role":"master","term":42,"master":"lb-a","lease_left_ms":512,
+            "priority":200,"effective_priority":150,"quorum":true,"held":null,"on_isolation":"hold","drain_s":null,
             "arbiter":{"vote":"held","holder":"lb-b","lease_left_ms":3200,"problem":null,
                 "reason":"its vote is that of lb-b"},
             "verdict":verdict,"probe":null,"tested":null,
             "addresses":[{"kind":"elastic-ip","id":"eipalloc-0abc","address":"198.51.100.10",
-                "ownership":"owned","holder":"lb-a","verified_ms_ago":812,"kernel":null}]}],
-        "warnings":warnings,
-        "reboot_warnings":[{"node":"lb-b","message":"lb-b would be quarantined"}],
-        "pending":[{"group":"web","address":"eipalloc-0abc","waits_for":["lb-b"]}],
-        "peers":[
+                "ownership":"owned","holder":"lb-a","verified_ms_ago":812,"kernel":null}]}]);
+    let peers = json!([
             {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,"changed":null,"advice":null,
                 "failing":"nginx (status 503)","weakened":false,"preflight_ok":false,"preflight_reason":"no credentials",
                 "alarms":[{"name":"preflight","severity":"ticket","since":"2026-01-01T00:59:00.000Z"}],"one_way":null,"own_failure":null,"unequal_inputs":[],"links":[
@@ -285,7 +277,20 @@ fn the_status_document_has_the_documented_format() {
             {"name":"witness","role":"witness","standing":null,"digest":null,"consistent":null,"changed":null,"advice":null,
                 "failing":null,"weakened":false,"preflight_ok":null,"preflight_reason":null,"alarms":[],"one_way":null,"own_failure":null,"unequal_inputs":[],"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
-                {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],
+                {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}]);
+    let last_failover = json!({"group":"web","term":42,"from":"lb-b","to":"lb-a","cause":"master-silent",
+            "detect_ms":640.2,"elect_ms":1.4,"claim_ms":212.0,"verify_ms":null,
+            "at":"2026-01-01T00:59:10.000Z"});
+    let expected = json!({
+        "cluster":"web-prod","node":"lb-a","links":["10.0.1.10:7400","10.0.9.10:7400"],"version":"0.1.0","verdict":verdict,
+        "boot":"00000000000000000000000000000007","standing":"ready",
+        "standing_reason":null,"needed":null,"muted_ms":0,"digest":digest,
+        "reference":{"digest":digest,"version":"42.1","consistent":true,"changed":null,"advice":null},
+        "groups":groups,
+        "warnings":warnings,
+        "reboot_warnings":[{"node":"lb-b","message":"lb-b would be quarantined"}],
+        "pending":[{"group":"web","address":"eipalloc-0abc","waits_for":["lb-b"]}],
+        "peers":peers,
         "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","fatal":false,"comparative":false,"passed_ms_ago":null,"runs":true,"certificate_expires":null}],"failing":null,
         "preflight":{"ok":false,"checked_ms_ago":20411,"problems":["no credentials"],"unproven":[],"warnings":[]},
         "alarms":[{"name":"preflight","since":"2026-01-01T00:59:58.500Z","message":"no credentials",
@@ -294,9 +299,7 @@ fn the_status_document_has_the_documented_format() {
         "lvs":lvs,
         "bridges":[],"drains":[],"draining":null,
         "drill":null,
-        "last_failover":{"group":"web","term":42,"from":"lb-b","to":"lb-a","cause":"master-silent",
-            "detect_ms":640.2,"elect_ms":1.4,"claim_ms":212.0,"verify_ms":null,
-            "at":"2026-01-01T00:59:10.000Z"},
+        "last_failover":last_failover,
     });
 
     let document = document(&status());
