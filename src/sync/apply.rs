@@ -110,8 +110,7 @@ impl Transaction<'_> {
             return self.fail(error, swapped.rollback().unwrap_or_default()).await;
         }
 
-        let has_changes = proposal.preview.contents().next().is_some();
-        let result = (has_changes && proposal.covers_files)
+        let result = (proposal.changes_files() && proposal.covers_files)
             .then(|| undo::file_digests(&proposal.scan_settings, &self.records.directory));
 
         let (backup, cleanup) = match swapped.commit() {

@@ -123,6 +123,11 @@ impl Proposal {
         self.balancer.is_none() && !self.reloads_daemon
     }
 
+    /// Whether any file would change. Otherwise, the sync only reloads.
+    pub(crate) fn changes_files(&self) -> bool {
+        self.preview.contents().next().is_some()
+    }
+
     /// Compares the nodes again, and reports each difference and each file that could not be compared.
     pub(crate) async fn verify(&self, client: &Client, report: &mut Report) -> Result<()> {
         let failed = "the sync has finished, but the nodes cannot be compared";

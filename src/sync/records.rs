@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
+use vipward_manifest::Hash;
 
 use super::balancer::Balancer;
 use super::paths;
@@ -22,6 +23,8 @@ const DIRECTORY_MODE: u32 = 0o711;
 const LOCK_ATTEMPTS: u32 = 20;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 const RESULT: &str = "result.json";
+/// Holds the [`LastChanges`] that an undo must refuse.
+const SUPERSEDED: &str = "superseded";
 
 /// The directory with the rollback record and the replaced files.
 pub(crate) struct Records {
@@ -38,6 +41,9 @@ pub(super) struct Reloads {
     /// The daemon's boot ID before the sync. A later daemon may have loaded the new file at its start.
     pub(super) daemon_boot: String,
 }
+
+/// Identifies the changes of the last sync that has changed a file.
+pub(crate) struct LastChanges(String);
 
 impl Records {
     /// The records for the daemon with the configuration file `config`.
@@ -117,6 +123,26 @@ impl Records {
                 serde_json::from_slice(&text.with_context(cannot_read)?).with_context(cannot_read)
             }
         }
+    }
+
+    /// `None` if there is nothing to undo.
+    pub(crate) fn last_changes(&self) -> Option<LastChanges> {
+        let changes = fs::read(self.directory.join("pull/changes.json")).ok()?;
+        Some(LastChanges(Hash::of_parts([changes.as_slice()]).to_string()))
+    }
+
+    /// Records that a later sync was attempted, so that its undo does not reverse `changes` instead. That sync's own
+    /// changes, once they are committed, are unaffected.
+    pub(crate) fn supersede(&self, changes: &LastChanges) -> Result<()> {
+        let path = self.directory.join(SUPERSEDED);
+        vipward_sys::file::replace(&path, changes.0.as_bytes(), 0o600)
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Whether the last sync has failed, and has left the changes of an earlier one as the last.
+    pub(super) fn has_last_sync_failed(&self) -> bool {
+        let superseded = fs::read_to_string(self.directory.join(SUPERSEDED)).ok();
+        self.last_changes().is_some_and(|changes| superseded == Some(changes.0))
     }
 
     fn file(&self) -> PathBuf {

@@ -36,6 +36,11 @@ impl Proposal {
         report.node.clone_from(&status.node);
         report.from.clone_from(&status.node);
 
+        if records.has_last_sync_failed() {
+            let reason = "the last sync has failed and left no change, so an undo would reverse an earlier sync";
+            return Err(refusal(&anyhow!(reason), records));
+        }
+
         let context =
             Settings::new(&local.config, me).pull_context(me, records.directory.clone())?;
         let scan_settings = Arc::clone(&context.settings);

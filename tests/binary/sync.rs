@@ -143,3 +143,34 @@ fn an_undo_restores_the_settings_once_and_only_while_they_are_unchanged() {
     assert!(config(&cluster, 1).contains("lb-b = 100"));
     cluster.assert_undisturbed();
 }
+
+#[test]
+fn an_undo_after_a_failed_sync_does_not_reverse_an_earlier_one() {
+    let mut cluster = Cluster::settled();
+    let deploy = |cluster: &mut Cluster, from: &str, to: &str| {
+        cluster.plan.config = cluster.plan.config.replace(from, to);
+        cluster.plan.file(1);
+        cluster.ask(1, &["reload"]).exits(0);
+    };
+    deploy(&mut cluster, "lb-b = 100", "lb-b = 110");
+    sync(&cluster, 0, &["--from", "lb-b", "--yes"]).exits(0);
+    let synced = config(&cluster, 0);
+
+    // Neither a repetition nor a sync without consent is a failed attempt.
+    sync(&cluster, 0, &["--from", "lb-b", "--yes"]).exits(0);
+    deploy(&mut cluster, "lb-b = 110", "lb-b = 120");
+    sync(&cluster, 0, &["--from", "lb-b"]).exits(1);
+    sync(&cluster, 0, &["--undo", "--dry-run"]).exits(0);
+
+    sync(&cluster, 0, &["--from", "lb-x", "--yes"]).exits(1);
+    let refusal = sync(&cluster, 0, &["--undo", "--yes"]).exits(1).stderr;
+    assert!(
+        refusal.contains("the last sync has failed") && refusal.contains("pull/backups"),
+        "{refusal}"
+    );
+    assert_eq!(config(&cluster, 0), synced);
+
+    sync(&cluster, 0, &["--from", "lb-b", "--yes"]).exits(0);
+    sync(&cluster, 0, &["--undo", "--yes"]).exits(0);
+    assert_eq!(config(&cluster, 0), synced);
+}

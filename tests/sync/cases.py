@@ -244,6 +244,19 @@ def a_deployment_is_copied_to_the_master_and_undone(cluster: Cluster) -> None:
     wait_for_version(cluster, 2)
 
 
+def an_undo_after_a_rollback_does_not_reverse_the_previous_sync(cluster: Cluster) -> None:
+    site = cluster.master.read(cluster.site)
+    cluster.master.write(cluster.site, f"{site}include /run/only-on-the-master;\n")
+    cluster.master.shell("touch /run/only-on-the-master; sleep 0.1; systemctl reload nginx")
+
+    cluster.run(ON_TERMINAL, RESTORED, answers="y\n", succeeds=False)
+    cluster.run("vipward sync --undo --yes", "the last sync has failed", f"{RECORDS}/pull/backups", succeeds=False)
+    wait_for_version(cluster, 2)
+
+    cluster.master.write(cluster.site, site)
+    cluster.master.shell("sleep 0.1; systemctl reload nginx; vipward wait --timeout 30s")
+
+
 def a_witness_gets_only_the_settings(cluster: Cluster) -> None:
     witness = cluster.machines["witness"]
     witness.shell("vipward sync --yes")
@@ -470,6 +483,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         a_power_failure_is_rolled_back_at_the_next_boot,
         the_standby_is_ready_after_a_sync_and_its_probation,
         a_deployment_is_copied_to_the_master_and_undone,
+        an_undo_after_a_rollback_does_not_reverse_the_previous_sync,
         a_witness_gets_only_the_settings,
         a_new_hook_needs_a_second_answer,
         no_file_is_installed_until_a_private_key_has_been_copied,
