@@ -98,6 +98,13 @@ class Account:
                 self.ec2.disassociate_address(AssociationId=address["AssociationId"])
         self.lab.cloud.follow()
 
+    def give_automatic_ip(self, name, ip):
+        """Only the API shows that address, which replaces the node's Elastic IP."""
+        allocation = self.allocation_of(self.public_ips()[ADDRESSES[name]])
+        self.disassociate(allocation)
+        self.ec2.release_address(AllocationId=allocation)
+        self.lab.cloud.automatic_ips[ADDRESSES[name]] = ip
+
     def allocation_of(self, ip):
         return self.ec2.describe_addresses(PublicIps=[ip])["Addresses"][0]["AllocationId"]
 
@@ -236,6 +243,7 @@ def existing_account(lab):
     finally:
         lab.gateway.shows_bindings = False
         lab.gateway.denied.clear()
+        lab.cloud.automatic_ips.clear()
         account.remove()
         run("ip", "link", "delete", INTERNET)
         delete_namespace(INTERNET)

@@ -1,6 +1,7 @@
 """The script that `vipward init` writes, with the real AWS CLI and without daemons."""
 
 import contextlib
+import itertools
 import json
 import os
 import re
@@ -9,6 +10,7 @@ from collections import Counter
 
 from account import ADDRESSES, INTERNET, PEER_IP, VIP, existing_account
 from cloud import REGION, client
+from gateway import error
 from harness.client import request
 from harness.metadata import serving
 from harness.network import delete_namespace, inside, ip, plug
@@ -297,6 +299,79 @@ def the_script_gives_each_node_a_way_to_the_api(lab):
         ec2.disassociate_route_table(AssociationId=association)
 
 
+@contextlib.contextmanager
+def intercepting(lab, intercept):
+    lab.gateway.intercept = intercept
+    try:
+        yield
+    finally:
+        lab.gateway.intercept = None
+
+
+def the_script_replaces_an_automatic_public_ip(lab):
+    def allow_one_address(query, perform):
+        if query.get("Action") == "AllocateAddress" and next(allocations) > 0:
+            return error(400, "AddressLimitExceeded", "The maximum number of addresses has been reached.")
+        return perform()
+
+    automatic, allocations = "192.0.2.77", itertools.count()
+    with existing_account(lab) as account, serving_site(account):
+        account.give_automatic_ip("lb-b", automatic)
+        script = live_site_script(account)
+
+        # The swap gets the last address.
+        with intercepting(lab, allow_one_address):
+            output = flat(account.run_script(script, "--yes", is_fast=True)[0])
+        for expected in ("quota of Elastic IPs is exhausted", f"lb-b: {automatic}", "AWS is prepared"):
+            demand(expected in output and "done: Allocate an Elastic IP for lb-b" not in output, output)
+        demand(account.public_ips()["10.0.1.20"] == VIP, str(account.public_ips()))
+
+        output, changes = account.run_script(script, answers="y\nn\n")
+        demand(changes == ["AllocateAddress"] and f"lb-b: {automatic}" in output, f"{changes}:\n{output}")
+        own = re.search(r"will come from ([\d.]+\d)", flat(output))[1]
+
+        output, changes = account.run_script(script, answers="y\n")
+        demand(changes == ["AssociateAddress"] and "does not need" not in flat(output), f"{changes}:\n{output}")
+        demand(account.public_ips()["10.0.2.10"] == own and f"lb-b: {own}" in output, output)
+        require_complete(account, script)
+
+        output, _ = account.run_script(script, "--undo", "lb-a", "--yes", is_fast=True)
+        demand(f"release-address --allocation-id {account.allocation_of(own)}" in output, output)
+
+
+def the_script_does_not_replace_the_public_ip_of_its_own_machine(lab):
+    with existing_account(lab) as account, serving_site(account):
+        account.give_automatic_ip("lb-a", "192.0.2.77")
+        account.allocation = account.ec2.allocate_address(Domain="vpc")["AllocationId"]
+        script = live_site_script(account)
+
+        require_no_change(account, script, "--dry-run", expected="Replace lb-a's automatic public IP")
+        output = flat(account.run_script(script, "--dry-run", on="site")[0])
+        demand("This machine is lb-a, so it keeps" in output and "Allocate" not in output, output)
+
+
+def the_script_needs_neither_a_service_name_nor_the_regions_instances(lab):
+    def degrade(query, perform):
+        if query.get("Action") == "DescribeVpcEndpoints":
+            item = "<vpcEndpointType>Resource</vpcEndpointType><privateDnsEnabled>true</privateDnsEnabled>"
+            endpoints = f"<vpcEndpointSet><item>{item}</item></vpcEndpointSet>"
+            return 200, [], f"<DescribeVpcEndpointsResponse>{endpoints}</DescribeVpcEndpointsResponse>".encode()
+        if query.get("Action") == "DescribeInstances" and "InstanceId.1" not in query:
+            return error(400, "Unavailable", "A zone does not respond.")
+        return perform()
+
+    with existing_account(lab) as account:
+        account.launch("second", "10.0.1.11")
+        script = write_script(account, "--nodes 10.0.1.10,10.0.1.11 --arbiter s3=votes --vip secondary-ip=10.0.1.50")
+        with intercepting(lab, degrade):
+            output = flat(account.run_script(script, "--yes")[0])
+            demand("has not listed the region's instances" in output and "AWS is prepared" in output, output)
+
+            # Unlisted instances may have the role.
+            output, _ = account.run_script(script, "--undo")
+            demand("aws iam" not in output and f"The role {ROLE}," in flat(output), output)
+
+
 def the_script_detects_a_change_that_aws_has_ignored(lab):
     def ignore_tags(query, perform):
         return (200, [], b"<CreateTagsResponse/>") if query.get("Action") == "CreateTags" else perform()
@@ -304,11 +379,8 @@ def the_script_detects_a_change_that_aws_has_ignored(lab):
     with existing_account(lab) as account:
         account.launch("second", "10.0.1.11")
         script = write_script(account, "--nodes 10.0.1.10,10.0.1.11 --arbiter s3=votes --vip secondary-ip=10.0.1.50")
-        lab.gateway.intercept = ignore_tags
-        try:
+        with intercepting(lab, ignore_tags):
             output, _ = account.run_script(script, "--yes", code=1, is_fast=True)
-        finally:
-            lab.gateway.intercept = None
         demand("does not show these changes:\n- Tag lb-a" in output and "AWS is prepared" not in output, output)
 
 
@@ -517,6 +589,9 @@ RELEASE = [
     the_script_refuses_the_swap_on_the_node,
     only_the_user_can_choose_a_swap_without_a_test,
     the_script_gives_each_node_a_way_to_the_api,
+    the_script_replaces_an_automatic_public_ip,
+    the_script_does_not_replace_the_public_ip_of_its_own_machine,
+    the_script_needs_neither_a_service_name_nor_the_regions_instances,
     the_script_detects_a_change_that_aws_has_ignored,
     a_policy_for_a_different_region_does_not_count,
     a_late_answer_does_not_disturb_a_finished_swap,

@@ -51,6 +51,7 @@ def add_to_response(cloud, action, content):
     # An instance loses its automatic public IP only to an Elastic IP on its primary address. That is an assumption.
     instances = [machine.instance for machine in list(cloud.machines.values())]
     public = {instance.addresses[0]: {"publicIp": instance.public_ip} for instance in instances if instance.public_ip}
+    public |= {private: {"publicIp": address} for private, address in cloud.automatic_ips.items()}
     public |= {
         address["PrivateIpAddress"]: {"publicIp": address["PublicIp"], "allocationId": address["AllocationId"]}
         for address in found

@@ -36,6 +36,8 @@ class Cloud:
         self.images: dict[str, dict[str, str] | None] = {}
         # The private address of each association, which LocalStack forgets.
         self.bound: dict[str, str] = {}
+        # By private address, the automatic public IPs of instances that have no container.
+        self.automatic_ips: dict[str, str] = {}
         self.elastic: dict[str, str] = {}
         self.interfaces: dict[str, list[str]] = {}
         # By interface. The machine's own address is first.

@@ -123,16 +123,18 @@ confirm() {
     among "$answer" y Y yes Yes YES
 }
 
-# apply SECTION [QUESTION [WARNING...]]: fails if the user declines. Without a question, each step asks its own.
+# apply SECTION [QUESTION [WARNING...]]: fails if the user declines. Without a question, each step asks its own. A step
+# that turns out to be impossible, and that the cluster can do without, sets `is_skipped`.
 apply() {
-    local index result=0
+    local index result=0 is_skipped
     among "$1" "${sections[@]}" || return 0
     (($# == 1)) || confirm "${@:2}" || return 1
 
     for index in "${!sections[@]}"; do
         [[ ${sections[index]} == "$1" ]] || continue
+        is_skipped=''
         eval "${commands[index]}" || result=1
-        (($# == 1)) || paragraph 'done: ' "${descriptions[index]}"
+        (($# == 1)) || [[ $is_skipped ]] || paragraph 'done: ' "${descriptions[index]}"
     done
     return "$result"
 }
@@ -162,11 +164,22 @@ find_vpc() {
     fi
 
     read_interfaces
-    look_up ec2 describe-instances --filters Name=instance-state-name,Values=pending,running,stopping,stopped \
-        --query "Reservations[].Instances[].[InstanceId, InstanceType, IamInstanceProfile.Arn,
-                 Tags[?Key=='$cluster_tag'].Value | [0] || 'None']"
-    instances=$reply
+    # A request without IDs can fail during the outage of a zone. `find_node` then reads each node's instance.
+    instances='' is_region_listed=''
+    if read_instances; then
+        is_region_listed=yes
+    else
+        note "EC2 has not listed the region's instances, so it is unknown which others have the cluster's tag or role."
+    fi
     elastic_ips=$(list_elastic_ips) || fail "aws ec2 describe-addresses failed: $elastic_ips"
+}
+
+# read_instances [OPTION...]: adds to `instances`.
+read_instances() {
+    attempt ec2 describe-instances "$@" --filters Name=instance-state-name,Values=pending,running,stopping,stopped \
+        --query "Reservations[].Instances[].[InstanceId, InstanceType, IamInstanceProfile.Arn,
+                 Tags[?Key=='$cluster_tag'].Value | [0] || 'None']" || return
+    instances+=${instances:+$'\n'}$reply
 }
 
 read_interfaces() {
@@ -211,6 +224,8 @@ find_node() {
         return
     fi
     [[ $2 == eni-* ]] || select_interface "$instance"
+    [[ $is_region_listed ]] || read_instances --instance-ids "$instance" ||
+        fail "aws ec2 describe-instances failed: $reply"
 
     node_names+=("$1") node_interfaces+=("$interface") node_instances+=("$instance")
     echo "$1 is $instance ($primary_ip) in $vpc."
@@ -741,7 +756,7 @@ default_route() {
 # Prints the ID of the VPC's endpoint for the EC2 API, if it has one that the nodes would use.
 ec2_endpoint() {
     look_up ec2 describe-vpc-endpoints --filters "Name=vpc-id,Values=$vpc" --query "VpcEndpoints[?PrivateDnsEnabled &&
-        ends_with(ServiceName, '.$region.ec2') && (State=='available' || State=='Available')].VpcEndpointId"
+        ends_with(ServiceName || '', '.$region.ec2') && (State=='available' || State=='Available')].VpcEndpointId"
     echo "$reply"
 }
 
@@ -774,7 +789,7 @@ plan_api_access() {
         add_step main "Give $1 that Elastic IP, because it has no other way to the EC2 API." give_own_address "$primary"
     fi
 
-    among "$own_ip" None "$public" || [[ $public == None ]] || is_vip_at "$primary" ||
+    among "$own_ip" None "$public" || [[ $(elastic_ip "$primary") == None* ]] || is_vip_at "$primary" ||
         note "$1 does not need the Elastic IP $own_ip ($own) that this script has allocated. You can release it."
 }
 
@@ -788,6 +803,65 @@ give_own_address() {
     ! among "$(elastic_ip "$1" "$(list_elastic_ips)" | cut -d ' ' -f 1)" "${vips[@]}" ||
         fail "a VIP has moved to ${1#*/} meanwhile; run this script again"
     problem=$(bind_address "${own% *}" "$1") || fail "$problem"$'\nFix the cause, and run this script again.'
+}
+
+# --- Automatic public IPs ------------------------------------------------------------------------------------------
+
+# The nodes that keep their automatic public IP in this run.
+unchanged_nodes=()
+
+# plan_lasting_address NAME: EC2 may withdraw the automatic public IP of an instance that gets an Elastic IP VIP.
+plan_lasting_address() {
+    local facts primary public
+    facts=$(select_node "$1" && select_interface "$instance" && echo "$interface/$primary_ip $public_ip") || exit
+    read -r primary public <<<"$facts"
+    [[ $public != None && $(elastic_ip "$primary") == None* ]] || return 0
+    ! among "$1" "${unchanged_nodes[@]}" || return 0
+
+    if is_this_machine "$1"; then
+        note "This machine is $1, so it keeps its automatic public IP, $public, which EC2 may withdraw. To give it an" \
+            "Elastic IP, run this script in AWS CloudShell."
+        return
+    fi
+    [[ $(elastic_ip "${primary%/*}") != None* ]] ||
+        add_step main "Allocate an Elastic IP for $1, if the quota allows. It costs the same as the automatic IP that it replaces." \
+            allocate_if_possible "$1" "${primary%/*}" "$public"
+    add_step public-ips "Replace $1's automatic public IP, $public, which EC2 may withdraw, with its own Elastic IP." \
+        replace_automatic_address "$1" "$primary" "$public"
+}
+
+# keep_automatic_address NAME PUBLIC_IP REASON...
+keep_automatic_address() {
+    unchanged_nodes+=("$1") is_skipped=yes
+    paragraph 'skipped: ' "$1 keeps its automatic public IP, $2. ${*:3}"
+}
+
+# allocate_if_possible NAME INTERFACE PUBLIC_IP
+allocate_if_possible() {
+    local error
+    error=$(allocate_own_address "$1" "$2" 2>&1) && return
+    [[ $error == *AddressLimitExceeded* ]] || fail "${error#error: }"
+    keep_automatic_address "$1" "$3" 'The quota of Elastic IPs is exhausted; raise it, and run this script again.'
+}
+
+# replace_automatic_address NAME PLACE PUBLIC_IP
+replace_automatic_address() {
+    local own own_ip
+    ! among "$1" "${unchanged_nodes[@]}" || return 0
+    own=$(own_address "${2%/*}") || exit
+    read -r own own_ip <<<"$own"
+
+    if ! confirm "Give $1 the address $own_ip now?" "$1's outgoing traffic will come from $own_ip, which is then also" \
+        "its address for SSH. Add that address to every allow-list that has $3 before you answer. The change ends all" \
+        "connections through $3, and EC2 does not return that address."; then
+        keep_automatic_address "$1" "$3" "AWS charges for $own_ip until you run this script again, or release $own."
+        return
+    fi
+
+    among "$(current_occupant "$2")" None "$own" ||
+        fail "$1's public IP has changed meanwhile, or EC2 does not show it. Run this script again."
+    give_own_address "$2"
+    echo "done: Give $1 the address $own_ip."
 }
 
 # --- Testing the site ----------------------------------------------------------------------------------------------
@@ -1285,6 +1359,7 @@ list_role_leftovers() {
         if [[ $document ]]; then policies+=("$name"); else is_shared=yes; fi
     done
     others=$(other_role_members "$role") || exit
+    [[ $is_region_listed ]] || is_shared=yes
     look_up iam list-attached-role-policies --role-name "$role" --query 'AttachedPolicies[].PolicyName'
     [[ -z $reply ]] || is_shared=yes
     # This script creates only the instance profile that has the role's name.
@@ -1294,7 +1369,7 @@ list_role_leftovers() {
     look_up iam get-role --role-name "$role" --query "Role.Tags[?Key=='$cluster_tag'].Value | [0]"
     if [[ $reply != "$cluster" || $others || $is_shared ]]; then
         [[ $reply != "$cluster" ]] ||
-            leftover "The role $role, which has this script's tag, but also other policies, profiles or instances."
+            leftover "The role $role, which has this script's tag, but may have other policies, profiles or instances."
         ((${#policies[@]} == 0)) ||
             leftover "The policy ${policies[*]} of the role $role${others:+, which $others also has}."
         return
@@ -1391,6 +1466,7 @@ fi
 print_section main 'Plan:'
 print_section return-routes 'The return routes, after a separate question:'
 print_section swap 'The swap, after a separate question:'
+print_section public-ips 'New public IPs, each after a separate question:'
 print_list 'Notes:' "${notes[@]}"
 
 if ((${#commands[@]} > 0)); then
@@ -1406,6 +1482,7 @@ if ((${#commands[@]} > 0)); then
         "The return routes send the real servers' outgoing traffic through the master, so it stops while there" \
         'is none.' || is_complete=''
     apply swap || is_complete=''
+    apply public-ips
 
     if [[ -z $is_complete ]]; then
         read_interfaces

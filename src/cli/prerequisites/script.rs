@@ -109,6 +109,13 @@ impl Prerequisites<'_> {
         plan.extend(balancers.iter().map(|node| {
             call("plan_api_access", &[&node.name, &self.vip_on_primary(node).unwrap_or_default()])
         }));
+        // After the addresses that the nodes cannot do without, because the quota may not cover all.
+        let keeps_own_address = |node: &&&Node| {
+            self.vip_on_primary(node).is_none()
+                && self.elastic_ips().any(|(group, ..)| self.members(group).contains(node))
+        };
+        let with_own_address = balancers.iter().filter(keeps_own_address);
+        plan.extend(with_own_address.map(|node| call("plan_lasting_address", &[&node.name])));
         plan.extend(self.owners(is_on_interface).map(|node| call("plan_tags", &[&node.name])));
         plan.extend(self.forwarders().map(|node| call("plan_forwarding", &[&node.name])));
         plan.extend(self.rules(balancers, service));
