@@ -6,7 +6,7 @@ use vipward_test_support::reserve_port;
 
 use super::*;
 
-/// A load balancer on loopback. Its rule maps a request's host and path to a status and a redirect's destination.
+/// A load balancer on loopback. `respond` maps a request's host and path to a status and a redirect's destination.
 struct Balancer {
     listener: Listener,
     /// The statuses that it has sent.
@@ -14,7 +14,7 @@ struct Balancer {
 }
 
 impl Balancer {
-    fn start(rule: impl Fn(&str, &str) -> (u16, String) + Send + 'static) -> Self {
+    fn start(respond: impl Fn(&str, &str) -> (u16, String) + Send + 'static) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         let log = Arc::<Mutex<Vec<u16>>>::default();
@@ -29,7 +29,7 @@ impl Balancer {
                     .iter()
                     .find_map(|line| line.to_lowercase().strip_prefix("host: ").map(str::to_owned));
 
-                let (status, location) = rule(&host.unwrap(), path);
+                let (status, location) = respond(&host.unwrap(), path);
                 statuses.lock().unwrap().push(status);
                 let head = format!("HTTP/1.1 {status} X\r\nLocation: {location}\r\n");
                 write!(stream, "{head}Content-Length: 0\r\n\r\n").unwrap();
