@@ -320,6 +320,27 @@ tests:
               summary: "web-prod: the next failure may cause an outage of group web; run `sudo vipward status` on any node"
               runbook_url: "http://web-a/runbook#status-at-risk"
 
+  - name: a probe that has never been answered does not page, but a further risk does
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x80'}
+      - {series: 'vipward_info{job="vipward",instance="web-b",cluster="web-prod",node="lb-b",version="1"}', values: '1x80'}
+      - {series: 'vipward_verdict{job="vipward",instance="web-a",group="web",level="at-risk"}', values: '1x80'}
+      - {series: 'vipward_role{job="vipward",instance="web-a",group="web",role="master"}', values: '1x80'}
+      - {series: 'vipward_standby_able{job="vipward",instance="web-a",group="web"}', values: '1x80'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-b",name="probe-unanswered"}', values: '1x80'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="no-standby"}', values: '0x40 1x40'}
+      - {series: 'vipward_alarms{job="vipward",instance="web-a",severity="page"}', values: '0x80'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: VipwardAtRisk, exp_alerts: []}
+      - eval_time: 15m
+        alertname: VipwardAtRisk
+        exp_alerts:
+          - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
+            exp_annotations:
+              summary: "web-prod: the next failure may cause an outage of group web; run `sudo vipward status` on any node"
+              runbook_url: "http://web-a/runbook#status-at-risk"
+
   - name: no alert follows after a wrong key has been fixed
     interval: 15s
     input_series:

@@ -53,7 +53,8 @@ groups:
           runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-down'
 
       # Fires after one minute if an alarm pages, and otherwise after two, which allows a standby to restart.
-      # Suppressed during planned maintenance, when the master's no-standby alarm does not page.
+      # Suppressed during planned maintenance, when the master's no-standby alarm does not page, and if the only risk
+      # is a probe that has never been answered, as behind a firewall that admits only clients.
       - alert: VipwardAtRisk
         expr: |
           max by (job, cluster, group) (
@@ -70,6 +71,17 @@ groups:
               and on (job, instance) vipward_alarm{name="no-standby"} == 1
               and on (job, instance) vipward_alarms{severity="page"} == 0
             ) * on (job, instance) group_left (cluster) vipward_info
+          )
+          unless on (job, cluster, group) (
+            (
+              vipward_role{role="master"} == 1
+              and on (job, instance, group) vipward_standby_able > 0
+              and on (job, instance) vipward_alarms{severity="page"} == 0
+              unless on (job, instance) vipward_alarm{name=~"no-standby|preflight|lvs-too-few"} == 1
+            ) * on (job, instance) group_left (cluster) vipward_info
+            and on (job, cluster) (
+              (vipward_alarm{name="probe-unanswered"} == 1) * on (job, instance) group_left (cluster) vipward_info
+            )
           )
         for: 1m
         labels:

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use vipward_admin::api::ProbeDocument;
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
-use vipward_config::{Config, VipProbe};
+use vipward_config::{Address, Config, VipProbe};
 use vipward_core::{
     AddressId, AlarmName, GroupId, GroupStatus, HostFacts, Input, NodeId, ProbeOutcome, RoleName,
     Status, Timestamp,
@@ -26,6 +26,8 @@ use crate::daemon::admin::handler::AdminHandler;
 
 /// How often the core is asked whether this node can probe.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// How often this node's public address is read from instance metadata. A move's grace period must span several reads.
+const PUBLIC_IP_INTERVAL: Duration = Duration::from_secs(10);
 /// Limits the journal records of a VIP that fails intermittently.
 const MAX_RECORDS_PER_MINUTE: usize = 10;
 
@@ -59,6 +61,8 @@ pub(crate) struct GroupProbe {
     real_server: Vec<IpAddr>,
     /// Whether the cluster has a witness, which can probe in place of the directors.
     has_witness: bool,
+    /// Whether the group has an Elastic IP, which can also provide its owner's internet access.
+    has_elastic_ip: bool,
 }
 
 pub(crate) fn configured(config: &Config, me: NodeId) -> Vec<GroupProbe> {
@@ -75,8 +79,11 @@ pub(crate) fn configured(config: &Config, me: NodeId) -> Vec<GroupProbe> {
 
         let real_server = real_server_vips(config, me);
         let has_witness = config.nodes.iter().any(|it| it.witness && !it.gone);
+        let has_elastic_ip = group
+            .current_addresses()
+            .any(|(_, address)| matches!(address, Address::ElasticIp { .. }));
         let name = group.name.clone();
-        Some(GroupProbe { id, name, settings, address, real_server, has_witness })
+        Some(GroupProbe { id, name, settings, address, real_server, has_witness, has_elastic_ip })
     });
     probes.collect()
 }
@@ -86,6 +93,7 @@ pub(crate) fn configured(config: &Config, me: NodeId) -> Vec<GroupProbe> {
 struct Alarms {
     failure: Option<String>,
     unanswered: bool,
+    is_silent: bool,
 }
 
 /// The probes' connections to the rest of the daemon.
@@ -114,9 +122,21 @@ impl VipProbes {
                 pending::<()>().await;
             };
 
-            let probing = join_all(probes.iter().map(|probe| self.probe(probe, &latest)));
+            let (publish_ip, public_ip) = watch::channel(None);
+            let follow_public_ip = async {
+                while probes.iter().any(|probe| probe.has_elastic_ip) {
+                    // After a failed read, the last result stays.
+                    if let Ok(ip) = vipward_aws::ec2::public_ip().await {
+                        publish_ip.send_replace(ip);
+                    }
+                    tick::sleep(PUBLIC_IP_INTERVAL).await;
+                }
+            };
+
+            let probing =
+                join_all(probes.iter().map(|probe| self.probe(probe, &latest, &public_ip)));
             tokio::select! {
-                _ = async { tokio::join!(follow_status, probing) } => return,
+                _ = async { tokio::join!(follow_status, follow_public_ip, probing) } => return,
                 changed = settings.changed() => if changed.is_err() { return },
             }
 
@@ -131,7 +151,12 @@ impl VipProbes {
         }
     }
 
-    async fn probe(&self, group: &GroupProbe, status: &watch::Receiver<Option<Status>>) {
+    async fn probe(
+        &self,
+        group: &GroupProbe,
+        status: &watch::Receiver<Option<Status>>,
+        public_ip: &watch::Receiver<Option<Ipv4Addr>>,
+    ) {
         let mut tracker = Tracker::new(group.settings.alarm_after);
         let mut recorded: Vec<Timestamp> = Vec::new();
         let (alarm, mut alarm_changes) = watch::channel(Alarms::default());
@@ -150,6 +175,8 @@ impl VipProbes {
         let probing =
             probe::run(&group.settings, pace, cookies.clone(), can_probe, intercepted, |sample| {
                 let now = sample.ended;
+                let has_own_ip = is_own_address(*public_ip.borrow(), status.borrow().as_ref());
+                tracker.set_depends_on_vip(group.has_elastic_ip && !has_own_ip);
                 if let Some(current) = group_status(group, status.borrow().as_ref())
                     && current.role != RoleName::None
                     && current.bridge.may_receive
@@ -173,9 +200,12 @@ impl VipProbes {
                 }
 
                 self.publish(group, tracker.state());
-                let (failure, unanswered) =
-                    (tracker.alarm().map(str::to_owned), tracker.is_unanswered());
-                vipward_host::update_if_changed(&alarm, Alarms { failure, unanswered });
+                let alarms = Alarms {
+                    failure: tracker.alarm().map(str::to_owned),
+                    unanswered: tracker.is_unanswered(),
+                    is_silent: tracker.is_silent(),
+                };
+                vipward_host::update_if_changed(&alarm, alarms);
             });
 
         let alarming = async {
@@ -221,7 +251,8 @@ impl VipProbes {
         );
     }
 
-    async fn set_alarms(&self, group: &GroupProbe, Alarms { failure, unanswered }: Alarms) {
+    async fn set_alarms(&self, group: &GroupProbe, alarms: Alarms) {
+        let Alarms { failure, unanswered, is_silent } = alarms;
         let after = humantime::format_duration(group.settings.alarm_after);
         let failure =
             failure.map(|it| format!("the VIP probe has failed for at least {after}: {it}"));
@@ -235,7 +266,16 @@ impl VipProbes {
             // This fails only while the daemon is stopping.
             let _ = self.inputs.send(Input::Problems { with, problems }).await;
         }
+        let _ = self.inputs.send(Input::ProbeSilence { group: group.id, is_silent }).await;
     }
+}
+
+/// Whether this node has a public address that is not one of the cluster's VIPs.
+fn is_own_address(public_ip: Option<Ipv4Addr>, status: Option<&Status>) -> bool {
+    public_ip.zip(status).is_some_and(|(public_ip, status)| {
+        let mut vips = status.groups.iter().flat_map(|group| &group.addresses);
+        vips.all(|vip| vip.ip != Some(public_ip.into()))
+    })
 }
 
 fn group_status<'a>(probe: &GroupProbe, status: Option<&'a Status>) -> Option<&'a GroupStatus> {

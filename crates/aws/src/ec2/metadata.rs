@@ -264,6 +264,18 @@ pub async fn local_instance() -> Option<LocalInstance> {
     })
 }
 
+/// The public address of this machine's primary private address. `None` if it has none, or is not an EC2 instance.
+///
+/// # Errors
+///
+/// A message if instance metadata does not respond.
+pub async fn public_ip() -> Result<Option<Ipv4Addr>, String> {
+    let Some(metadata) = has_metadata().then(Metadata::unless_disabled).flatten() else {
+        return Ok(None);
+    };
+    Ok(metadata.get("public-ipv4").await?.and_then(|ip| ip.parse().ok()))
+}
+
 /// This instance's primary interface, if the interface `configured` is not attached to it. `None` if that is unknown.
 pub async fn interface_instead_of(configured: &str) -> Option<String> {
     has_metadata().then(Metadata::unless_disabled)??.interface_instead_of(configured).await

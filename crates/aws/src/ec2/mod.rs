@@ -51,7 +51,7 @@ pub use identity::Mac;
 pub use lookup::{PrimaryInterface, primary_interfaces};
 use metadata::Metadata;
 pub use metadata::{
-    LocalInstance, has_metadata, instance_id, interface_instead_of, local_instance,
+    LocalInstance, has_metadata, instance_id, interface_instead_of, local_instance, public_ip,
 };
 use outcome::failed;
 pub use settings::{CloudStartError, KEEP_WARM_INTERVAL, Provider, Settings, check};

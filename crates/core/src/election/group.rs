@@ -56,6 +56,8 @@ pub(crate) struct Group {
     pub(crate) elected_floor: Term,
     /// The last term in which this node was elected, possibly before a restart.
     pub(crate) won: Option<Term>,
+    /// Whether this node's probe of the VIP has never been answered.
+    pub(crate) is_probe_silent: bool,
     /// The last peer whose heartbeat reported that it is master with a valid lease.
     pub(crate) master: Option<KnownMaster>,
     /// The election timer.
@@ -224,6 +226,7 @@ impl Group {
             elected: None,
             elected_floor: shared.disk.elected.get(id.index()).copied().unwrap_or_default(),
             won: shared.disk.won.get(&id).copied(),
+            is_probe_silent: false,
             master: None,
             wait: ElectionWait::for_start(shared),
             retry_at: shared.now,

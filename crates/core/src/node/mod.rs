@@ -206,6 +206,11 @@ impl Node {
             Input::Handshakes(results) => self.shared.certificates.set_handshakes(now, &results),
             Input::CertificateFiles(paths) => self.shared.certificates.files.replace(now, paths),
             Input::ProbeResult { group, outcome } => self.shared.record_probe(group, outcome),
+            Input::ProbeSilence { group, is_silent } => {
+                if let Some(group) = find_mut(&mut self.groups, group) {
+                    group.is_probe_silent = is_silent;
+                }
+            }
             Input::CheckSuspicion { check, suspicion } => {
                 if let Some(check) = self.shared.checks.get_mut(check.index()) {
                     check.record_suspicion(now, suspicion);

@@ -166,8 +166,9 @@ impl Node {
         let shared = &self.shared;
         group.standbys(shared, Some(holder)).next()?;
 
-        // These two risks follow from an alarm of their own.
-        let has_own_alarm = matches!(risk, Risk::TooFewServers | Risk::Unverified);
+        // These risks follow from an alarm of their own.
+        let has_own_alarm =
+            matches!(risk, Risk::TooFewServers | Risk::Unverified | Risk::Unanswered { .. });
         let lasting: Option<RiskAlarm> = (!has_own_alarm).then_some(RiskAlarm {
             severity: Severity::Ticket,
             is_planned: risk == Risk::Restarts,

@@ -184,8 +184,22 @@ impl Node {
             bad_certificate.map(|_| Risk::BadCertificate { next }),
             group.fact_lost_on(shared, master, next).map(|_| Risk::LostFact { next }),
             group.healthier_standby(shared, master).map(|to| Risk::FailoverDue { to }),
+            self.unanswered_former_master(group).map(|prober| Risk::Unanswered { prober }),
         ];
         risks.into_iter().flatten().min_by_key(|risk| Reverse(risk.clearance()))
+    }
+
+    /// A former master whose probe gets no answer, unless a different node's probe passes (rule: silence after a move).
+    fn unanswered_former_master(&self, group: &Group) -> Option<NodeId> {
+        let shared = &self.shared;
+        let lacks_answer = |node: &NodeId| {
+            if *node == shared.config.me {
+                return group.lacks_answer_after_move();
+            }
+            shared.live_beat(*node).is_some()
+                && self.group_beat(group, *node).is_some_and(|beat| beat.lacks_answer)
+        };
+        shared.config.members().find(lacks_answer).filter(|_| !shared.passes_any_probe(group.id))
     }
 
     /// Whether `next`, or any other standby that can take over, would serve as well as `master`.

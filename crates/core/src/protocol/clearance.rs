@@ -42,6 +42,8 @@ impl Risk {
             | Self::LostFact { .. }
             | Self::FailoverDue { .. }
             | Self::TooFewServers => Clearance::Granted,
+            // Behind a firewall that admits only clients, this risk is permanent.
+            Self::Unanswered { .. } => Clearance::Granted,
             Self::WeakerStandby { .. } => Clearance::AwaitsChecks,
             Self::NoStandby | Self::Damped => Clearance::AwaitsStandby,
             Self::NoMaster

@@ -175,6 +175,13 @@ pub enum Input {
         /// `None` if the request does not show what clients get.
         outcome: Option<ProbeOutcome>,
     },
+    /// The group's VIP probe has become silent, or is no longer silent (rule: silence after a move).
+    ProbeSilence {
+        /// The group whose VIP is probed.
+        group: GroupId,
+        /// Whether the requests have left this node for `probe.alarm_after`, and none has ever been answered.
+        is_silent: bool,
+    },
     /// A check suspects that the load balancer hangs, or no longer does. A suspicion affects no election, and must be
     /// repeated every [`crate::bridge::RENEW_INTERVAL`].
     CheckSuspicion {

@@ -196,6 +196,8 @@ pub struct GroupBeat {
     pub passes_checks: bool,
     /// The last result of the sender's probe; `None` if it is unknown.
     pub probe: Option<ProbeReport>,
+    /// Whether the sender is a former master whose probe gets no answer (rule: silence after a move).
+    pub lacks_answer: bool,
     /// Whether the cloud reported the sender as the owner of all the group's addresses.
     pub holds: bool,
     /// Whether the cloud shows each VIP of the group as either unassigned or owned by a configured node. Set only while

@@ -238,6 +238,11 @@ pub enum Risk {
     TooFewServers,
     /// Some workers of the master's load balancer have stalled, but its check has not failed yet.
     StalledWorkers,
+    /// A former master's probe gets no answer, and no other probe passes. A firewall may admit only clients.
+    Unanswered {
+        /// The former master.
+        prober: NodeId,
+    },
 }
 
 /// The health of the load balancer that owns the addresses.

@@ -85,6 +85,11 @@ fn provoke(risk: Risk) -> Net {
                 net.run(H);
             }
         }
+        Risk::Unanswered { .. } => {
+            switch_over(&mut net);
+            net.run(H * 60);
+            net.input(A, Input::ProbeSilence { group: WEB, is_silent: true });
+        }
         Risk::TooFewServers => {
             let problems = vec!["one server is up".into()];
             net.input(A, Input::Problems { with: AlarmName::LvsTooFew, problems });
@@ -122,6 +127,7 @@ fn status_warns_against_a_stop_for_exactly_the_risks_that_block_wait() {
         (Risk::BadCertificate { next: B }, false),
         (Risk::LostFact { next: B }, false),
         (Risk::TooFewServers, false),
+        (Risk::Unanswered { prober: A }, false),
     ] {
         let mut net = provoke(risk);
         let mut verdicts = (0..10_000).map(|_| {

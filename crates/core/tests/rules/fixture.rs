@@ -409,6 +409,7 @@ impl Rig {
                 failing: None,
                 stalled: false,
                 departing: false,
+                lacks_answer: false,
                 holds: beat.holds,
                 unserved: false,
                 mastered: beat.mastered.filter(|_| group == WEB),

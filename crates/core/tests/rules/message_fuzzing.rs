@@ -116,6 +116,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                     failing: None,
                     stalled: rng.b(),
                     departing: rng.b(),
+                    lacks_answer: rng.b(),
                     holds: rng.b(),
                     unserved: rng.b(),
                     seen: Term(rng.big()),

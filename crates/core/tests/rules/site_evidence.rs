@@ -182,6 +182,52 @@ fn clients_are_called_unaffected_only_if_nothing_suggests_otherwise() {
     assert!(caution(&net).starts_with("clients may be affected"));
 }
 
+fn silence(net: &mut Net, node: NodeId) {
+    net.input(node, Input::ProbeSilence { group: WEB, is_silent: true });
+    net.run(H * 3);
+}
+
+#[test]
+fn silence_after_a_move_is_a_risk_until_a_probe_passes() {
+    let levels = |net: &Net| [A, B, W].map(|node| verdict(net, node).finding.level());
+    let mut net = Net::settled();
+    silence(&mut net, B);
+    silence(&mut net, W);
+    assert_eq!(levels(&net), [Level::Ok; 3]);
+
+    net.input(A, crate::handover::switchover(Some(B), false));
+    net.input(B, Input::ProbeSilence { group: WEB, is_silent: false });
+    net.run(H * 60);
+    assert_eq!((net.masters(), levels(&net)), (vec![B], [Level::Ok; 3]));
+
+    silence(&mut net, A);
+    net.run(millis(180_000));
+    assert_eq!(levels(&net), [Level::AtRisk; 3]);
+    assert!(verdict(&net, B).sentence.contains("the probe from lb-a gets no answer"));
+    // The probe raises its own ticket.
+    assert_eq!([A, B, W].map(|node| net.alarms(node)), [[], [], []]);
+
+    probe(&mut net, W, passed(200));
+    assert_eq!(levels(&net), [Level::Ok; 3]);
+}
+
+#[test]
+fn silence_after_a_move_is_still_a_risk_after_the_former_master_has_restarted() {
+    let mut net = Net::settled();
+    net.input(A, crate::handover::switchover(Some(B), false));
+    net.run(H * 60);
+    net.kill(A);
+    net.start(A);
+    net.run(millis(180_000));
+
+    silence(&mut net, A);
+    let finding = verdict(&net, B).finding;
+    assert!(
+        matches!(finding, Finding::AtRisk { risk: Risk::Unanswered { prober: A }, .. }),
+        "{finding:?}"
+    );
+}
+
 #[test]
 fn a_witness_reports_that_a_master_with_passing_checks_serves() {
     let mut net = Net::new([A, B, W].map(|node| {

@@ -37,8 +37,12 @@ pub struct Outage {
 pub struct Tracker {
     alarm_after: Duration,
     state: ProbeState,
-    /// Whether a response has proved that this node, in its current role, has a path to the VIP.
+    /// Whether a response has proved that this node has a path to the VIP as a standby.
     has_path: bool,
+    /// Whether this node can lose its internet access together with the VIP.
+    depends_on_vip: bool,
+    /// Until then, a slow cloud may still be moving the VIP away from this node.
+    moving_until: Option<Timestamp>,
     /// A request that started until then may have depended on this node having the VIP.
     had_vip_until: Option<Timestamp>,
     /// When the last successful request started, unless the probe has been interrupted since.
@@ -48,6 +52,8 @@ pub struct Tracker {
     is_master_limiting: bool,
     /// The first and the last of the consecutive requests that were inconclusive because of this node.
     unanswered: Option<(Timestamp, Timestamp)>,
+    /// Whether the last request was sent, and nothing responded.
+    was_last_unanswered: bool,
     /// The first and the last of the consecutive requests that this node would have answered itself.
     local: Option<(Timestamp, Timestamp)>,
 }
@@ -71,11 +77,14 @@ impl Tracker {
             alarm_after,
             state,
             has_path: false,
+            depends_on_vip: false,
+            moving_until: None,
             had_vip_until: None,
             served_at: None,
             failures: None,
             is_master_limiting: false,
             unanswered: None,
+            was_last_unanswered: false,
             local: None,
         }
     }
@@ -100,13 +109,25 @@ impl Tracker {
             || self.local.is_some_and(|(first, last)| last.since(first) >= MAX_LOCAL_PERIOD)
     }
 
-    /// Records that the cloud may deliver the VIP's traffic to this node, as its master or because of a move. An Elastic
-    /// IP then also provides the node's internet access, which can end with it.
+    /// Whether the requests leave this node, but none has ever been answered. Either a firewall admits only clients, or
+    /// the VIP is unreachable.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        self.is_unanswered() && self.was_last_unanswered && !self.depends_on_vip
+    }
+
+    /// Records whether the VIP is an Elastic IP, and this node has no other public address.
+    pub fn set_depends_on_vip(&mut self, depends_on_vip: bool) {
+        self.depends_on_vip = depends_on_vip;
+    }
+
+    /// Records that the cloud may deliver the VIP's traffic to this node, as its master or because of a move.
     pub fn on_receiving(&mut self, now: Timestamp, is_master: bool) {
-        // A slow cloud takes longer than `propagation_delay`.
-        let until = if is_master { now + MOVE_PERIOD } else { now };
-        self.had_vip_until = self.had_vip_until.max(Some(until));
-        self.has_path &= !is_master;
+        if is_master {
+            // A slow cloud takes longer than `propagation_delay`.
+            self.moving_until = Some(now + MOVE_PERIOD);
+        }
+        self.had_vip_until = self.moving_until.max(Some(now));
     }
 
     /// Records whether the master has limits for each client, and serves a new client.
@@ -119,6 +140,12 @@ impl Tracker {
         let first_unanswered = self.unanswered.take().map_or(sent, |(first, _)| first);
         let first_local = self.local.map_or(sent, |(first, _)| first);
         self.local = matches!(outcome, Outcome::Local(_)).then_some((first_local, sent));
+        self.was_last_unanswered = matches!(outcome, Outcome::Unanswered(_));
+
+        let is_moving = self.moving_until.is_some_and(|until| sent <= until);
+        if is_moving && self.depends_on_vip {
+            self.has_path = false;
+        }
 
         let has_response =
             matches!(outcome, Outcome::Served(_) | Outcome::Failed(_) | Outcome::Rejected(_));
@@ -138,6 +165,12 @@ impl Tracker {
                 let reason =
                     format!("this node has never reached the VIP in its current role ({reason})");
                 self.inconclusive((first_unanswered, sent), reason);
+            }
+            // The bridge serves the clients during a move, but not this node's own requests.
+            Outcome::Unanswered(reason) if is_moving => {
+                self.served_at = None;
+                self.count_failure(sent);
+                self.state = ProbeState::Failing(reason);
             }
             Outcome::Rejected(reason) if self.is_master_limiting => {
                 let reason = format!(
@@ -159,13 +192,19 @@ impl Tracker {
     }
 
     fn fail(&mut self, sent: Timestamp, reason: String) {
-        let new = Failures { first: sent, last: sent, count: 0, alarm: None };
-        let failures = self.failures.get_or_insert(new);
-        (failures.last, failures.count) = (sent, failures.count.saturating_add(1));
-        if sent.since(failures.first) >= self.alarm_after {
+        let alarm_after = self.alarm_after;
+        let failures = self.count_failure(sent);
+        if sent.since(failures.first) >= alarm_after {
             failures.alarm.get_or_insert_with(|| reason.clone());
         }
         self.state = ProbeState::Failing(reason);
+    }
+
+    fn count_failure(&mut self, sent: Timestamp) -> &mut Failures {
+        let new = Failures { first: sent, last: sent, count: 0, alarm: None };
+        let failures = self.failures.get_or_insert(new);
+        (failures.last, failures.count) = (sent, failures.count.saturating_add(1));
+        failures
     }
 
     /// A brief local problem does not end a run of failures, so it cannot suppress the alarm.
@@ -185,7 +224,12 @@ mod tests {
     /// One request per second, each taking 10 ms: served (`+`), failed (`-`), unanswered (`.`), not sent (`!`),
     /// local (`L`) or skipped (`?`). It is also skipped on the master (`M`), and served while the VIP is leaving (`>`).
     fn track(history: &str) -> (Tracker, Vec<Outage>) {
+        track_with(false, history)
+    }
+
+    fn track_with(depends_on_vip: bool, history: &str) -> (Tracker, Vec<Outage>) {
         let mut tracker = Tracker::new(Duration::from_secs(3));
+        tracker.set_depends_on_vip(depends_on_vip);
         let outages = (0_u64..).zip(history.chars()).filter_map(|(second, symbol)| {
             let outcome = match symbol {
                 '+' | '>' => Outcome::Served(200),
@@ -259,8 +303,38 @@ mod tests {
             (">>>+".to_owned(), true),
             ("M".to_owned() + &"+".repeat(31), true),
         ] {
-            assert_eq!(track(&format!("{before}.....")).0.alarm().is_some(), pages, "{before}");
+            let (tracker, _) = track_with(true, &format!("{before}{}", ".".repeat(40)));
+            assert_eq!(tracker.alarm().is_some(), pages, "{before}");
         }
+    }
+
+    #[test]
+    fn silence_after_a_move_pages_only_if_the_vip_has_answered_this_node_as_a_standby() {
+        for (before, depends_on_vip, pages, is_silent) in [
+            ("+M", false, true, false),
+            ("+M>>>", false, true, false),
+            ("M", false, false, true),
+            ("M>>>+++", false, false, true),
+            ("....M", false, false, true),
+            ("+M", true, false, false),
+            ("M", true, false, false),
+        ] {
+            let (tracker, _) = track_with(depends_on_vip, &format!("{before}{}", ".".repeat(40)));
+            let found = (tracker.alarm().is_some(), tracker.is_unanswered(), tracker.is_silent());
+            assert_eq!(found, (pages, !pages, is_silent), "{before} {depends_on_vip}");
+        }
+        assert!(!track("M!!!!!!").0.is_silent());
+    }
+
+    #[test]
+    fn silence_during_a_slow_move_fails_the_probe_without_an_alarm_or_a_measured_outage() {
+        let moving = format!("+M>{}", ".".repeat(29));
+        let (tracker, _) = track(&moving);
+        assert!(matches!(tracker.state(), ProbeState::Failing(_)));
+        assert!(tracker.alarm().is_none() && !tracker.is_unanswered());
+
+        assert_eq!(track(&format!("{moving}+")).1, []);
+        assert!(track(&format!("{moving}.")).0.alarm().is_some());
     }
 
     #[test]

@@ -191,6 +191,7 @@ fn heartbeat(send: u64) -> Request {
             failing: None,
             stalled: false,
             departing: false,
+            lacks_answer: false,
             holds: true,
             unserved: false,
             seen: Term(0),

@@ -128,6 +128,7 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
             }),
             stalled: more.2[4],
             departing: more.2[5],
+            lacks_answer: more.2[1],
             holds,
             unserved: more.2[0],
             seen: terms.0,

@@ -221,6 +221,8 @@ struct WireGroup<'a> {
     stalled: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     departing: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    lacks_answer: bool,
     holds: bool,
     /// Whether the cloud shows that only configured nodes, if any, own the group's VIPs. Used when forming a new
     /// cluster, to rule out that a different cluster already serves them.
@@ -528,6 +530,7 @@ impl<'a> WireGroup<'a> {
             failure: beat.failing.as_ref().map(WireFailure::encode),
             stalled: beat.stalled,
             departing: beat.departing,
+            lacks_answer: beat.lacks_answer,
             holds: beat.holds,
             unserved: beat.unserved,
             mastered: beat
@@ -556,6 +559,7 @@ impl<'a> WireGroup<'a> {
             failing: self.failure.zip(self.failing).map(|(facts, text)| facts.decode(&text)),
             stalled: self.stalled,
             departing: self.departing,
+            lacks_answer: self.lacks_answer,
             holds: self.holds,
             unserved: self.unserved,
             mastered: self.mastered.map(WireLease::decode).transpose()?,

@@ -71,6 +71,11 @@ impl Node {
                     Risk::StalledWorkers => {
                         format!("{serves}; some of its workers are not accepting connections")
                     }
+                    Risk::Unanswered { prober } => format!(
+                        "{} holds {what}, but the probe from {} gets no answer since the move",
+                        name(holder),
+                        name(prober)
+                    ),
                     Risk::NoMaster => {
                         format!("{serves}; {} has no master yet", self.group_name(group))
                     }

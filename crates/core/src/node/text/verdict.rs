@@ -259,6 +259,16 @@ impl Node {
                         .text(" repeats the preflight"),
                 );
             }
+            Risk::Unanswered { prober } => {
+                let prober = self.shared.config.name(prober);
+                advice.add_cause(format!(
+                    "either clients cannot reach {name}, or a firewall admits them, but not {prober}"
+                ));
+                advice.add_remedy(self.advise(format!(
+                    "test the VIP from a client; if it answers, admit the probe from {prober} in the firewall"
+                )));
+                advice.add_remedy(switchover("if it does not answer: "));
+            }
             Risk::Damped => {
                 advice.add_cause(self.why_damped(group));
                 advice.add_remedy(
