@@ -31,7 +31,7 @@ pub(super) enum Condition {
     /// Every fatal or comparative check has passed in a run that began after the command did, and the standby passes its
     /// weighted checks if the master does.
     Checks,
-    /// The probe's request passes on this node's load balancer, whose certificates have been read since the last reload.
+    /// The probe's request passes on this node's load balancer, whose last reload has made no certificate worse.
     Site,
     /// Every group has a master that serves all of its traffic.
     Master,

@@ -13,6 +13,7 @@ use vipward_manifest::Load;
 use vipward_sys::clock;
 use vipward_sys::tick;
 
+use super::certificate_change::CertificateChange;
 use super::discovery::{EXAMINATION_INTERVAL, POLL_INTERVAL, is_running, latest_load};
 use crate::daemon::admin::handler::AdminHandler;
 use crate::daemon::admin::warnings::Examination;
@@ -40,16 +41,19 @@ pub(crate) struct SurveyProgress {
     pub(crate) wake: Arc<Notify>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct FinishedSurvey {
     began: Timestamp,
     ended: Timestamp,
     /// The load balancer's latest start or reload when the survey began.
     load: Option<Load>,
+    /// Which certificates that reload has made worse.
+    problem: Option<String>,
 }
 
 impl SurveyProgress {
-    /// Awaits a short survey, and returns an error if it does not end in time. A long survey is only a warning.
+    /// Awaits a short survey, and returns an error if it does not end in time, or if the last reload has made a
+    /// certificate worse. A long survey is only a warning.
     pub(crate) async fn await_current(&self, handler: &AdminHandler) -> Option<CheckFinding> {
         let asked = clock::now();
         if !handler.reasons.balancer().is_some_and(|balancer| is_running(&balancer)) {
@@ -61,7 +65,7 @@ impl SurveyProgress {
         let latest = latest_load(handler).await;
         let mut finished = self.finished.subscribe();
         let is_current = |survey: &Option<FinishedSurvey>| {
-            survey.is_some_and(|survey| survey.load == latest || survey.began >= asked)
+            survey.as_ref().is_some_and(|survey| survey.load == latest || survey.began >= asked)
         };
         self.wake.notify_one();
 
@@ -77,7 +81,8 @@ impl SurveyProgress {
         }
 
         let current = finished.wait_for(is_current);
-        let survey = timeout(REQUEST_TIMEOUT, current).await.ok().and_then(|found| *found.ok()?);
+        let survey =
+            timeout(REQUEST_TIMEOUT, current).await.ok().and_then(|found| found.ok()?.clone());
         let Some(survey) = survey else {
             let message = format!(
                 "the certificates of {} have not been read since its last reload, which may require a longer --timeout",
@@ -88,7 +93,7 @@ impl SurveyProgress {
 
         let exchange = handler.config.borrow().timing.heartbeat_interval() * EXCHANGE_HEARTBEATS;
         sleep((survey.ended + facts::POLL_INTERVAL + exchange).left(clock::now())).await;
-        None
+        survey.problem.map(|message| CheckFinding { severity: FindingSeverity::Error, message })
     }
 }
 
@@ -111,6 +116,7 @@ impl CertificateWatch {
     pub(crate) async fn run(self) {
         let (mut examined, mut due) = (None, clock::now());
         let progress = &self.handler.survey;
+        let mut change = CertificateChange::default();
         loop {
             let is_due =
                 |(_, subject): (_, Subject)| Some(subject) != examined || clock::now() >= due;
@@ -123,9 +129,12 @@ impl CertificateWatch {
                 if let Some((balancer, subject)) = self.subject().await {
                     let has_changed = examined.as_ref() != Some(&subject);
                     let survey = self.survey(balancer, &subject, has_changed).await;
+                    if subject.load == load && self.is_current(&subject).await {
+                        change.record(load, &survey.results);
+                    }
                     // After a further reload during the pause, the survey is repeated.
                     examined = Some(subject).filter(|subject| subject.load == load);
-                    due = clock::now() + interval(&survey, has_changed);
+                    due = clock::now() + self.interval(&survey, has_changed);
 
                     let unmonitored = survey.unmonitored.clone();
                     self.latest.send_replace(Some(survey));
@@ -133,6 +142,7 @@ impl CertificateWatch {
                         began,
                         ended: clock::now(),
                         load,
+                        problem: change.problem(),
                     }));
                     set_warnings(&self.handler, &unmonitored);
                 }
@@ -203,6 +213,23 @@ impl CertificateWatch {
         survey
     }
 
+    /// The time until the next survey.
+    fn interval(&self, survey: &Survey, has_changed: bool) -> Duration {
+        // Just after a reload, an old worker may have responded.
+        let is_unconfirmed = has_changed && survey.results.values().any(|result| result.is_bad());
+        let is_overdue = !survey.expiring.is_empty() || !survey.expiring_with_check.is_empty();
+        // This can be an outage, which a new certificate may end without a reload.
+        let sites = certificates::of_tested_sites(&self.handler.config.borrow(), self.handler.me);
+        let mut of_sites = sites.iter().filter_map(|(_, name)| survey.results.get(name));
+        let fails_site = of_sites.any(|result| result.is_unusable());
+
+        if is_overdue || is_unconfirmed || fails_site || survey.has_silent_listener {
+            EXAMINATION_INTERVAL
+        } else {
+            SURVEY_INTERVAL
+        }
+    }
+
     async fn is_current(&self, subject: &Subject) -> bool {
         self.subject().await.is_some_and(|(_, current)| current == *subject)
     }
@@ -229,17 +256,4 @@ fn long_survey_warning(duration: Duration) -> Option<String> {
             duration.as_secs() / 60
         )
     })
-}
-
-/// The time until the next survey.
-fn interval(survey: &Survey, has_changed: bool) -> Duration {
-    // Just after a reload, an old worker may have responded.
-    let is_unconfirmed = has_changed && survey.results.values().any(|result| result.is_bad());
-    let is_overdue = !survey.expiring.is_empty() || !survey.expiring_with_check.is_empty();
-
-    if is_overdue || is_unconfirmed || survey.has_silent_listener {
-        EXAMINATION_INTERVAL
-    } else {
-        SURVEY_INTERVAL
-    }
 }

@@ -35,6 +35,7 @@ pub(crate) fn spawn(context: &Context, handler: &Arc<AdminHandler>, metrics: &Me
     context.spawn(crate::daemon::host::facts::report(Arc::clone(handler), context.inputs.clone()));
     context.spawn(super::input_watch::watch(Arc::clone(handler), context.inputs.clone()));
     context.spawn(report_handshakes(context.inputs.clone(), survey.clone()));
+    context.spawn(report_tested_sites(context.clone(), config.clone()));
     context.spawn(watch_results(context.clone(), config.clone(), reasons, survey, metrics.clone()));
     context.spawn(watch_default_routes(context.clone(), config.clone()));
     context.spawn(crate::daemon::host::network_watch::watch(
@@ -59,6 +60,17 @@ async fn report_handshakes(
             survey.borrow_and_update().iter().flat_map(|survey| survey.results.clone()).collect();
         // This fails only while the daemon is stopping.
         let _ = inputs.send(Input::Handshakes(results)).await;
+    }
+}
+
+async fn report_tested_sites(context: Context, mut config: watch::Receiver<Arc<Config>>) {
+    loop {
+        let sites = certificates::of_tested_sites(&config.borrow_and_update(), context.me);
+        // This fails only while the daemon is stopping.
+        let _ = context.inputs.send(Input::SiteCertificates(sites)).await;
+        if config.changed().await.is_err() {
+            return;
+        }
     }
 }
 

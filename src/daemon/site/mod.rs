@@ -1,5 +1,6 @@
 //! Watches the load balancer: its files, checks, pools, ports, certificates and VIPs.
 
+mod certificate_change;
 pub(super) mod certificate_watch;
 pub(super) mod check_watch;
 pub(super) mod discovery;

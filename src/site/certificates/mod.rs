@@ -17,8 +17,8 @@ use futures_util::{StreamExt as _, stream};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use vipward_config::{Check, CheckKind, Config};
-use vipward_core::{CertificateState, Handshakes, NodeId};
-use vipward_discovery::{Balancer, Listener};
+use vipward_core::{CertificateState, CheckEffect, GroupId, Handshakes, NodeId, SiteCertificates};
+use vipward_discovery::{Balancer, HTTPS_PORT, Listener};
 use vipward_host::checks::{HandshakeTurns, TURN_INTERVAL, TurnTaker, expiry_warning};
 use vipward_sys::http::{
     Certificate, HttpOptions, HttpTarget, Presented, ProxyProtocol, TrustStore,
@@ -32,6 +32,8 @@ const MAX_HANDSHAKES: usize = 1024;
 const CONCURRENT_HANDSHAKES: usize = 4;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
+/// A certificate that expires sooner may have expired before the next survey has ended, or by a peer's clock.
+const MIN_REMAINING_VALIDITY: Duration = Duration::from_secs(3600);
 
 /// The result of one handshake for each server name.
 #[derive(Default)]
@@ -109,6 +111,33 @@ pub(crate) fn name(server_name: Option<&str>, port: u16) -> String {
         Some(name) => format!("for {name} on port {port}"),
         None => format!("on port {port}"),
     }
+}
+
+/// The certificates of the sites that the comparative checks and the probes of this node's groups request.
+pub(crate) fn of_tested_sites(config: &Config, me: NodeId) -> SiteCertificates {
+    let mut found = SiteCertificates::new();
+    let groups = (0..=u8::MAX).map(GroupId).zip(&config.groups);
+    for (id, group) in groups.filter(|(_, group)| group.includes(me)) {
+        let checks = config.checks.iter().filter(|check| {
+            check.effect == CheckEffect::Comparative
+                && (check.groups.is_empty() || check.groups.contains(&id))
+        });
+        let of_checks = checks.filter_map(|check| {
+            if let CheckKind::Http { url } = &check.kind { Some(url) } else { None }
+        });
+        let targets = of_checks.chain(group.probe.as_ref().map(|probe| &probe.target));
+        found.extend(targets.filter_map(of_site).map(|name| (id, name.into())));
+    }
+    found
+}
+
+/// A request without TLS stands for its server name's site on the HTTPS port, to which it usually redirects.
+fn of_site(target: &HttpTarget) -> Option<String> {
+    let server_name = target.server_name();
+    if target.is_https() {
+        return Some(name(Some(server_name), target.port()));
+    }
+    server_name.parse::<IpAddr>().is_err().then(|| name(Some(server_name), HTTPS_PORT))
 }
 
 /// The first labels of the names that belong to this machine, and not to a VIP.
@@ -330,23 +359,51 @@ impl<'a> Handshake<'a> {
             Presented::Unreadable => return None,
         };
 
-        Some(if certificate.validity.time_to_expiry().is_zero() {
-            CertificateState::Expired
+        let remaining = certificate.validity.time_to_expiry();
+        if remaining.is_zero() {
+            Some(CertificateState::Expired)
         } else if self.name.is_some() && !certificate.matches_name {
-            CertificateState::Wrong
+            Some(CertificateState::Wrong)
+        } else if remaining < MIN_REMAINING_VALIDITY {
+            None
         } else {
-            match trust.map(|trust| trust.trusts(certificate)) {
+            Some(match trust.map(|trust| trust.trusts(certificate)) {
                 Some(true) => CertificateState::Valid,
                 Some(false) => CertificateState::Untrusted,
                 None => CertificateState::Unverified,
-            }
-        })
+            })
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_tested_sites_are_those_of_the_comparative_checks_and_the_probe() {
+        let text = r#"cluster = "c"
+nodes = [
+  { name = "a", links = ["10.0.1.10:1"] },
+  { name = "b", links = ["10.0.1.11:1"] },
+  { name = "w", links = ["10.0.1.12:1"], role = "witness" },
+]
+checks = [
+  { name = "plain", comparative = true, http = { url = "http://127.0.0.1/", host = "www.example" } },
+  { name = "nameless", comparative = true, http = "http://127.0.0.1:81/" },
+  { name = "report", weight = 1, http = { url = "https://127.0.0.1/", host = "old.example" } },
+]
+[[groups]]
+name = "web"
+priority = { a = 2, b = 1 }
+addresses = []
+probe.http = "https://10.0.1.50:8443/"
+"#;
+        let config = vipward_config::parse(text, "vipward.toml").unwrap();
+        let expected = ["for www.example on port 443", "on port 8443"];
+        let expected = expected.map(|name| (GroupId(0), name.into()));
+        assert_eq!(of_tested_sites(&config, NodeId(0)), expected.into());
+    }
 
     #[test]
     fn a_nodes_own_host_name_is_not_compared() {

@@ -1,6 +1,7 @@
 //! Every configured certificate is examined, or named as unobserved.
 
 use super::{LAN, Node, on_node};
+use crate::fixture::wait_until;
 
 const UNOBSERVED: &str = "no handshake has identified the certificate in";
 
@@ -86,5 +87,43 @@ fn port_443_is_tried_if_the_configuration_does_not_explain_it() {
             node.shell("sed -i /:443/d ROOT/conf/main");
             node.assert_has(&node.init(LAN).0, &[expected]);
         }
+    });
+}
+
+#[test]
+fn wait_fails_while_the_last_reload_has_made_a_certificate_worse() {
+    const WORSE: &str = "has made the certificate worse for blog.example on port 443";
+
+    on_node(|node| {
+        let server = |name: &str| {
+            issue(node, &format!("{name}.pem"), name, 2999);
+            format!(
+                "server {{ listen 443 ssl; server_name {name}; return 200; \
+                 ssl_certificate ROOT/$server_name.pem; ssl_certificate_key ROOT/$server_name.pem; }}"
+            )
+        };
+        let servers = server("shop.example") + &server("blog.example");
+        node.start_nginx(&format!("server {{ listen 80; return 200; }} {servers}"));
+        node.configure(&node.init(LAN).1);
+        let _daemon = node.start_daemon();
+
+        // The peers are absent, so `wait` always has further complaints.
+        let wait = || node.run("wait --timeout 3s --socket ROOT/socket").stderr;
+        let reload_and_wait = || {
+            node.shell("kill -HUP $(cat ROOT/pid)");
+            wait()
+        };
+        wait_until("the daemon tests the site", || wait().contains("cannot reach"));
+        assert!(!reload_and_wait().contains(WORSE));
+
+        // nginx then ends each handshake for that name with an internal error.
+        node.shell("rm ROOT/blog.example.pem");
+        node.assert_has(&reload_and_wait(), &[WORSE]);
+
+        issue(node, "blog.example.pem", "blog.example", 2999);
+        assert!(!reload_and_wait().contains(WORSE));
+
+        issue(node, "blog.example.pem", "blog.example", 2001);
+        node.assert_has(&reload_and_wait(), &[&format!("{WORSE} (expired)")]);
     });
 }

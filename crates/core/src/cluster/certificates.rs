@@ -12,8 +12,8 @@ use vipward_faults::fault;
 use crate::cluster::certificate_files::CertificateList;
 use crate::cluster::health::brief;
 use crate::cluster::shared::Shared;
-use crate::protocol::certificate::{CertificateState, Handshakes};
-use crate::protocol::types::{NodeId, Timestamp};
+use crate::protocol::certificate::{CertificateState, Handshakes, SiteCertificates};
+use crate::protocol::types::{GroupId, NodeId, Timestamp};
 
 /// The limit on each kind of entry in a heartbeat: expired certificates, bad results and better results.
 const MAX_REPORTED: usize = 64;
@@ -33,12 +33,22 @@ pub(crate) struct Certificates {
     /// The bad ones among `handshakes`. Those of the last change come first.
     bad: Vec<Outcome>,
     changed_at: Timestamp,
+    sites: SiteCertificates,
 }
 
 impl Certificates {
     pub(crate) fn set_expired(&mut self, names: Option<&[Arc<str>]>) {
         self.expired =
             names.map(|names| names.iter().take(MAX_REPORTED).map(|name| brief(name)).collect());
+    }
+
+    pub(crate) fn set_sites(&mut self, sites: &SiteCertificates) {
+        self.sites = sites.iter().map(|(group, name)| (*group, brief(name))).collect();
+    }
+
+    /// The names of the certificates of the group's tested site.
+    pub(crate) fn of_site(&self, group: GroupId) -> impl Iterator<Item = &Arc<str>> {
+        self.sites.iter().filter(move |(of, _)| *of == group).map(|(_, name)| name)
     }
 
     pub(crate) fn set_handshakes(&mut self, now: Timestamp, results: &Handshakes) {
@@ -60,11 +70,20 @@ impl Certificates {
 impl Shared {
     /// The results for this node's heartbeat.
     pub(crate) fn reported_handshakes(&self) -> Handshakes {
-        let (me, Certificates { handshakes, bad, changed_at, .. }) =
+        let (me, Certificates { handshakes, bad, changed_at, sites, .. }) =
             (self.config.me, &self.certificates);
         let own = |(name, _): Outcome| Some((Arc::clone(&name), *handshakes.get(&name)?));
         let better = self.other_balancers().flat_map(|peer| self.worse_results(peer, me));
-        let better = better.filter_map(own).take(MAX_REPORTED);
+        let better = better.filter_map(own);
+
+        // A tested site's result never waits for its turn.
+        let is_disputed = |name: &Arc<str>| {
+            let mut states = self.config.members().filter_map(|node| self.handshake_on(node, name));
+            states.any(CertificateState::is_unusable)
+        };
+        let of_sites = sites.iter().map(|(_, name)| name).filter(|name| is_disputed(name));
+        let of_sites = of_sites.filter_map(|name| Some((Arc::clone(name), *handshakes.get(name)?)));
+        let better = of_sites.chain(better).take(MAX_REPORTED);
 
         let worse = self.other_balancers().flat_map(|peer| self.worse_results(me, peer));
         let worse: Handshakes = worse.take(MAX_REPORTED).collect();
@@ -78,13 +97,22 @@ impl Shared {
         better.chain(worse).chain(in_turn).collect()
     }
 
+    /// The result for `name` on this node or on a reachable peer, if it is known.
+    pub(crate) fn handshake_on(&self, node: NodeId, name: &str) -> Option<CertificateState> {
+        self.handshakes_on(node)?.get(name).copied()
+    }
+
+    fn handshakes_on(&self, node: NodeId) -> Option<&Handshakes> {
+        if node == self.config.me {
+            return Some(&self.certificates.handshakes);
+        }
+        self.live_beat(node).map(|beat| &beat.handshakes)
+    }
+
     /// The results on `node` that are known to be worse than those on `other`.
     fn worse_results(&self, node: NodeId, other: NodeId) -> Vec<Outcome> {
-        let results = |node| match node == self.config.me {
-            true => Some(&self.certificates.handshakes),
-            false => self.live_beat(node).map(|beat| &beat.handshakes),
-        };
-        let Some((on_node, on_other)) = results(node).zip(results(other)) else {
+        let Some((on_node, on_other)) = self.handshakes_on(node).zip(self.handshakes_on(other))
+        else {
             return Vec::new();
         };
 

@@ -10,7 +10,6 @@
 //! nodes repeat that deadline in their heartbeats, but none stores it. A failure that preceded the master's election is
 //! not overload, so it starts no pause. Nor does the pause apply while only the master has changed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_faults::fault;
@@ -97,8 +96,9 @@ impl Group {
             failure: self
                 .comparison
                 .failure
-                .as_ref()
-                .map(|failure| Arc::clone(&failure.description)),
+                .clone()
+                .or_else(|| self.certificate_failure(shared))
+                .map(|failure| failure.description),
             lost_facts: shared.lost_facts(self.id),
             diverted_pool: self.postponing_pool(shared),
             has_yielded: self.has_yielded_by_comparison(shared),
@@ -235,6 +235,7 @@ impl Group {
             self.comparison.yielded_to = Some((elected.term, shared.contents()));
         }
 
+        self.note_unusable_certificates(shared);
         let failures: Vec<(NodeId, CheckFailure)> = self
             .standbys(shared, Some(me))
             .filter_map(|peer| Some((peer, self.failure_against(shared, peer)?)))
@@ -257,8 +258,11 @@ impl Group {
         let of_pools = self
             .standbys(shared, Some(me))
             .filter_map(|peer| Some((peer, self.pool_lost_against(shared, peer)?)));
+        let of_certificates = self
+            .standbys(shared, Some(me))
+            .filter_map(|peer| Some((peer, self.certificate_lost_against(shared, peer)?)));
         let is_postponed = self.awaits_lost_pool(shared);
-        let decisive = of_checks.chain(of_pools).find(|(peer, _)| {
+        let decisive = of_checks.chain(of_pools).chain(of_certificates).find(|(peer, _)| {
             !is_postponed
                 && !self.was_elected_last(*peer)
                 && self.can_take_all_vips(shared, *peer)

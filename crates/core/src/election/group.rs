@@ -25,6 +25,7 @@ use crate::election::move_backoff::FailedMoves;
 use crate::election::prevention::Prevention;
 use crate::election::resumption::Resumption;
 use crate::election::takeover::Resignation;
+use crate::election::unusable_certificate::UnusableCertificates;
 use crate::election::voter::Voter;
 use crate::protocol::alarm::AlarmName;
 use crate::protocol::config::Config;
@@ -58,6 +59,7 @@ pub(crate) struct Group {
     pub(crate) won: Option<Term>,
     /// Whether this node's probe of the VIP has never been answered.
     pub(crate) is_probe_silent: bool,
+    pub(crate) unusable_certificates: UnusableCertificates,
     /// The last peer whose heartbeat reported that it is master with a valid lease.
     pub(crate) master: Option<KnownMaster>,
     /// The election timer.
@@ -227,6 +229,7 @@ impl Group {
             elected_floor: shared.disk.elected.get(id.index()).copied().unwrap_or_default(),
             won: shared.disk.won.get(&id).copied(),
             is_probe_silent: false,
+            unusable_certificates: UnusableCertificates::default(),
             master: None,
             wait: ElectionWait::for_start(shared),
             retry_at: shared.now,

@@ -29,5 +29,6 @@ pub(crate) mod resumption;
 pub(crate) mod role_effects;
 pub(crate) mod takeover;
 pub(crate) mod timers;
+mod unusable_certificate;
 pub(crate) mod voter;
 mod weighted;

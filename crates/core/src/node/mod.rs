@@ -204,6 +204,7 @@ impl Node {
             }
             Input::DiscoveredInputs(inputs) => self.shared.record_inputs(inputs),
             Input::Handshakes(results) => self.shared.certificates.set_handshakes(now, &results),
+            Input::SiteCertificates(names) => self.shared.certificates.set_sites(&names),
             Input::CertificateFiles(paths) => self.shared.certificates.files.replace(now, paths),
             Input::ProbeResult { group, outcome } => self.shared.record_probe(group, outcome),
             Input::ProbeSilence { group, is_silent } => {

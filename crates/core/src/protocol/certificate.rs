@@ -1,7 +1,9 @@
 //! The results of TLS handshakes with the load balancer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use crate::protocol::types::GroupId;
 
 /// What a client would find, the best result first.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -25,13 +27,24 @@ impl CertificateState {
         self > Self::Unverified
     }
 
-    pub(crate) fn is_worse_than(self, other: Self) -> bool {
+    /// Whether every client that verifies certificates rejects it, whichever CAs it trusts.
+    #[must_use]
+    pub fn is_unusable(self) -> bool {
+        self >= Self::Wrong
+    }
+
+    /// Whether this result is known to be worse than `other`.
+    #[must_use]
+    pub fn is_worse_than(self, other: Self) -> bool {
         self.is_bad() && self > other && (self, other) != (Self::Untrusted, Self::Unverified)
     }
 }
 
 /// Results by server name and port, in a form that is the same on every node. An absent result is unknown.
 pub type Handshakes = BTreeMap<Arc<str>, CertificateState>;
+
+/// The keys of [`Handshakes`] that belong to the site that a group's comparative checks or its probe request.
+pub type SiteCertificates = BTreeSet<(GroupId, Arc<str>)>;
 
 /// A summary of the files in HAProxy's certificate directories, whose size does not depend on their number.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]

@@ -8,7 +8,7 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterBinding, ArbiterOutcome};
 use crate::protocol::assignment::Assignment;
 use crate::protocol::call::CallOutcome;
-use crate::protocol::certificate::Handshakes;
+use crate::protocol::certificate::{Handshakes, SiteCertificates};
 use crate::protocol::command::Switchover;
 use crate::protocol::comparison::RunOutcome;
 use crate::protocol::config::{CheckConfig, Config};
@@ -166,6 +166,8 @@ pub enum Input {
     DiscoveredInputs(Option<Arc<DiscoveredInputs>>),
     /// The results of the latest handshakes with the load balancer.
     Handshakes(Handshakes),
+    /// The certificates of the tested sites have changed (rule: unusable certificate).
+    SiteCertificates(SiteCertificates),
     /// The files in HAProxy's certificate directories. Empty if there are none, or if they are unknown.
     CertificateFiles(Vec<Arc<str>>),
     /// A request of the group's VIP probe has ended.

@@ -254,7 +254,13 @@ pub async fn presented_certificate(target: &HttpTarget) -> Option<Presented> {
     }
 
     let cause: &rustls::Error = error.get_ref()?.downcast_ref()?;
-    let is_unknown = *cause == rustls::Error::AlertReceived(AlertDescription::UnrecognisedName);
+    // nginx reports an internal error if a variable in `ssl_certificate` names no certificate.
+    let is_unknown = matches!(
+        cause,
+        rustls::Error::AlertReceived(
+            AlertDescription::UnrecognisedName | AlertDescription::InternalError
+        )
+    );
     Some(if is_unknown { Presented::UnknownName } else { Presented::Unreadable })
 }
 

@@ -58,7 +58,16 @@ impl Node {
     /// Adds advice for a master that keeps the group although a comparative check counts against it.
     pub(super) fn on_errors(&self, group: &Group, master: NodeId, advice: &mut Advice) {
         let (name, group_name) = (self.shared.config.name(master), self.group_name(group));
-        if let Some(failure) = group.comparison_of(&self.shared, master).failure {
+        let report = group.comparison_of(&self.shared, master);
+        if report.checks.iter().all(|check| !check.is_failing)
+            && let Some(better) = self.standby_with_better_certificate(group, master)
+        {
+            self.on_weaker_node(group, master, better, advice);
+            let is_better = |node| node == better;
+            return advice.add_remedy(self.advise_switchover("or ", group, master, is_better));
+        }
+
+        if let Some(failure) = report.failure {
             advice.add_cause(format!("{name} is failing check {failure}"));
         }
         advice.add_remedy(self.advise_on(&[master]).text(CHECK_REMEDY));
@@ -76,6 +85,12 @@ impl Node {
                 passes,
             ));
         }
+    }
+
+    fn standby_with_better_certificate(&self, group: &Group, master: NodeId) -> Option<NodeId> {
+        let shared = &self.shared;
+        let mut standbys = group.standbys(shared, Some(master));
+        standbys.find(|standby| shared.certificate_worse_on(master, *standby).is_some())
     }
 
     /// Adds advice for a master whose comparative check fails without counting against it.
