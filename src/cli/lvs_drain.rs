@@ -2,6 +2,7 @@
 //! waits until the server works.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::site::connection_count;
@@ -16,6 +17,7 @@ use super::{Exit, print};
 /// The daemon reads the kernel's table this often.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+const CLIENT_ERRORS: Range<u16> = 400..500;
 
 #[derive(Debug, Eq, PartialEq)]
 enum Progress {
@@ -118,11 +120,31 @@ fn selected_servers(status: StatusDocument, name: &str) -> Vec<LvsServerDocument
         |address: SocketAddr| name.parse() == Ok(address) || name.parse() == Ok(address.ip());
     let services = status.lvs.into_iter().flat_map(|lvs| lvs.services);
 
-    let servers = services.flat_map(|service| service.servers).filter(|server| {
-        server.state.as_ref().is_some_and(|state| state != "sorry")
-            && server.address.parse().is_ok_and(is_selected)
-    });
+    let servers =
+        services.flat_map(|service| with_worse_statuses(service.servers)).filter(|server| {
+            server.state.as_ref().is_some_and(|state| state != "sorry")
+                && server.address.parse().is_ok_and(is_selected)
+        });
     servers.collect()
+}
+
+/// Fails each server of one service that answers with a 4xx while a different one answers below 400. A check accepts
+/// 4xx because the whole site may require a login.
+fn with_worse_statuses(mut servers: Vec<LvsServerDocument>) -> Vec<LvsServerDocument> {
+    let better = servers.iter().find_map(|server| {
+        let status = server.http_status.filter(|status| *status < CLIENT_ERRORS.start)?;
+        Some((server.address.clone(), status))
+    });
+    let Some((better, better_status)) = better else { return servers };
+
+    for server in &mut servers {
+        if let Some(status) = server.http_status.filter(|status| CLIENT_ERRORS.contains(status)) {
+            server.reason.get_or_insert(format!(
+                "status {status}, but {better} answers with {better_status}; if that is intended, omit --wait"
+            ));
+        }
+    }
+    servers
 }
 
 /// Passes from before the command do not count, because they may be those of the previous release.
@@ -201,6 +223,26 @@ mod tests {
             (&[undrained], "Err("),
         ] {
             let outcome = outcome(connections_have_ended, servers);
+            assert!(outcome.contains(expected), "{outcome}");
+        }
+    }
+
+    #[test]
+    fn a_4xx_ends_a_drain_only_if_no_other_server_answers_below_400() {
+        for (own, other, expected) in [
+            (403, Some(200), "status 403, but 10.0.2.1:81 answers with 200"),
+            (404, Some(301), "status 404"),
+            (401, Some(401), "Ok(Done)"),
+            (403, None, "Ok(Done)"),
+            (200, Some(404), "Ok(Done)"),
+        ] {
+            let answering = |port, http_status| LvsServerDocument {
+                http_status,
+                passed_within_ms: Some(0),
+                ..server(port)
+            };
+            let servers = with_worse_statuses(vec![answering(80, Some(own)), answering(81, other)]);
+            let outcome = outcome(checks_have_passed, &servers[..1]);
             assert!(outcome.contains(expected), "{outcome}");
         }
     }

@@ -71,6 +71,7 @@ fn servers(
         document.checked = server.is_checked;
         document.passed_within_ms = passing_since(server, on_master)
             .and_then(|since| u64::try_from(since.elapsed().as_millis()).ok());
+        document.http_status = server.http_status;
         document.reason = server.reason.as_ref().map(ToString::to_string);
     }
 
@@ -160,6 +161,7 @@ pub(crate) mod tests {
             is_checked: true,
             health,
             passing_since: None,
+            http_status: None,
             drained,
             reason: None,
         }

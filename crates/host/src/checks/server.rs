@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use vipward_config::LvsProbe;
+use vipward_core::AcceptedStatus;
 use vipward_sys::http::HttpClient;
 use vipward_sys::socket::knock;
 
@@ -34,6 +35,8 @@ pub(crate) struct ServerRun {
     pub(crate) outcome: CheckOutcome,
     /// Whether the run has tried to connect, and has completed no TCP handshake. A command's connections are unknown.
     pub(crate) lacks_handshake: bool,
+    /// The status with which an HTTP check has passed.
+    pub(crate) status: Option<AcceptedStatus>,
 }
 
 impl ServerProbe {
@@ -71,16 +74,18 @@ impl ServerProbe {
             Kind::Http(_, has_connected) => !has_connected.swap(false, Ordering::Relaxed),
             Kind::Command(..) => false,
         };
-        ServerRun { outcome: outcome(result), lacks_handshake }
+        let status = result.as_ref().ok().copied().flatten();
+        ServerRun { outcome: outcome(result.map(drop)), lacks_handshake, status }
     }
 
     /// The large futures are boxed, so that an idle check needs little memory.
-    async fn attempt(&self) -> Result<(), CheckError> {
+    async fn attempt(&self) -> Result<Option<AcceptedStatus>, CheckError> {
         match &self.0 {
-            Kind::Tcp(address) => Ok(knock(*address).await?),
-            Kind::Http(client, _) => Ok(Box::pin(client.get()).await?),
-            Kind::Command(check, environment) => Box::pin(check.run_with(environment)).await,
+            Kind::Tcp(address) => knock(*address).await?,
+            Kind::Http(client, _) => return Ok(Some(Box::pin(client.request()).await?.status)),
+            Kind::Command(check, environment) => Box::pin(check.run_with(environment)).await?,
         }
+        Ok(None)
     }
 }
 

@@ -120,6 +120,10 @@ pub struct LvsServerDocument {
     /// on the master. Omitted if that is not so, or unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed_within_ms: Option<u64>,
+    /// The highest status with which one of the server's HTTP checks last passed, except an error that the check lists singly.
+    /// Omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http_status: Option<u16>,
     /// Why a health check of the real server fails or cannot run.
     pub reason: Option<String>,
 }

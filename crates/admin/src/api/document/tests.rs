@@ -235,6 +235,7 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
                     drained: false,
                     checked: true,
                     passed_within_ms: None,
+                    http_status: None,
                     reason: Some("status 503".to_owned()),
                 }],
             }],

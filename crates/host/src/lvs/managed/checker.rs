@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_config::{LvsCheck, LvsProbe};
-use vipward_core::Random;
+use vipward_core::{AcceptedStatus, Random};
 use vipward_sys::http::HttpClient;
 use vipward_sys::redaction::Redacted;
 
@@ -42,6 +42,8 @@ pub(super) struct Findings {
     pub(super) passed: bool,
     /// When the last `rise` runs began, if all of them passed.
     pub(super) passing_since: Option<Instant>,
+    /// The HTTP status with which the last conclusive run passed.
+    pub(super) status: Option<AcceptedStatus>,
     /// Why the last conclusive run failed.
     pub(super) failure: Option<Redacted>,
     /// Why this host could not perform the last run.
@@ -146,6 +148,7 @@ impl Checker {
             is_silent: false,
             passed: false,
             passing_since: None,
+            status: None,
             failure: None,
             local_error: None,
         }));
@@ -162,7 +165,7 @@ impl Checker {
                 // Waiting for a permit does not count against the timeout.
                 let Ok(_permit) = limit.acquire().await else { return };
                 let began = Instant::now();
-                let ServerRun { mut outcome, lacks_handshake } = probe.run(timeout).await;
+                let ServerRun { mut outcome, lacks_handshake, status } = probe.run(timeout).await;
                 if matches!(outcome, CheckOutcome::Failed(_))
                     && tracking_table.recent_overflow().is_some()
                 {
@@ -199,6 +202,7 @@ impl Checker {
                     is_silent: tally.is_silent,
                     passed,
                     passing_since: passes.record(passed.then_some(began), rise),
+                    status,
                     failure,
                     local_error: None,
                 };

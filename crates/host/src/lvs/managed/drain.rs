@@ -70,6 +70,7 @@ mod tests {
                 _ => Health::Down,
             },
             passing_since: None,
+            http_status: None,
             drained: state.is_lowercase(),
             reason: (!"UuP".contains(state)).then(|| "refused".into()),
         });

@@ -45,6 +45,8 @@ pub struct ManagedServer {
     pub health: Health,
     /// Every check has passed `rise` times in a row in runs that began at this time or later.
     pub passing_since: Option<Instant>,
+    /// The highest status with which an HTTP check last passed, except an error that the check lists singly.
+    pub http_status: Option<u16>,
     /// Whether an operator has drained it.
     pub drained: bool,
     /// Why a check fails or cannot run.
@@ -130,6 +132,11 @@ impl RunningService {
             let passing_since =
                 all_findings.iter().map(|findings| findings.passing_since).min().flatten();
             let is_silent = all_findings.iter().any(|findings| findings.is_silent);
+            let statuses = all_findings.iter().filter_map(|findings| findings.status);
+            let http_status = statuses
+                .filter(|status| status.is_success() || !status.is_listed)
+                .map(|status| status.code)
+                .max();
             for findings in all_findings {
                 health = health.min(findings.health);
                 latest = latest.min(findings.evidence());
@@ -160,6 +167,7 @@ impl RunningService {
                 is_checked: !server.checks.is_empty(),
                 health,
                 passing_since,
+                http_status,
                 drained,
                 reason,
             });

@@ -423,6 +423,34 @@ async fn a_server_follows_its_check_and_a_restart_adopts_it() {
     assert_eq!(logged(), "server-up 127.0.0.1:80\nserver-down 127.0.0.1:80\nservice-down\n");
 }
 
+#[tokio::test]
+async fn an_accepted_error_status_is_reported_unless_the_check_lists_it_singly() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use vipward_sys::http::{HttpOptions, HttpTarget};
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url: HttpTarget = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
+    drop(tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            if stream.read(&mut [0; 1024]).await.is_ok() {
+                let _ = stream.write_all(b"HTTP/1.1 403 No\r\nContent-Length: 0\r\n\r\n").await;
+            }
+        }
+    }));
+
+    for (single_statuses, expected) in [(vec![], Some(403)), (vec![403], None)] {
+        let options =
+            HttpOptions { status: (200..500).collect(), single_statuses, ..HttpOptions::default() };
+        let (directory, table) = (tempfile::tempdir().unwrap(), Table::default());
+        let web = checked(LvsProbe::Http(url.clone().with_options(options)));
+        let mut manager = start(directory.path(), &[web]);
+
+        let is_up = |report: &Report| report.services[0].health == Health::Up;
+        table.pass_until(&mut manager, is_up).await;
+        assert_eq!(table.pass(&mut manager).await.services[0].servers[0].http_status, expected);
+    }
+}
+
 /// Two servers. The first has a check that always passes, and a TCP check of a different address.
 fn with_checked_listener(listener: &TcpListener, fall: u32) -> LvsService {
     let mut web = checked(LvsProbe::Command(vec!["true".to_owned()], at(1)));
