@@ -98,7 +98,7 @@ pub(super) async fn of_this_machine(
 }
 
 /// Whether `check` is fatal and connects to one of `ports`.
-fn looks_at(check: &Check, ports: &[u16]) -> bool {
+pub(super) fn looks_at(check: &Check, ports: &[u16]) -> bool {
     check.effect == CheckEffect::Fatal && check.port().is_some_and(|port| ports.contains(&port))
 }
 

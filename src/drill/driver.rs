@@ -20,7 +20,7 @@ use super::probe::ProbeResults;
 use super::report::{Condition, Report, Requester};
 use super::targets::{self, Targets};
 use super::voters::Voters;
-use super::{conditions, fault, plan, records, verdict};
+use super::{conditions, fault, minimum, plan, records, verdict};
 
 /// The longest drill that voters accept.
 pub const MAX_DRILL_DURATION: Duration = Duration::from_secs(1800);
@@ -367,6 +367,7 @@ impl Driver<'_> {
         let pid = self.daemon.0.filter(|_| self.options.supervised);
         let mut all =
             conditions::of_this_machine(self.options.kind, self.config, self.drills(), pid).await;
+        all.extend(minimum::condition(self.options.kind, self.config, led, self.lasts));
 
         if Archive::of(&self.config.state.directory).running().is_some() {
             let detail = "a drill is already running; end it with `sudo vipward drill stop`";

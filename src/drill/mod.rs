@@ -21,6 +21,7 @@ mod driver;
 mod execution;
 mod fault;
 mod measurement;
+mod minimum;
 mod observer;
 mod options;
 mod plan;

@@ -17,14 +17,14 @@ from topology import API
 Report = dict[str, Any]
 ABORT_AFTER_S = 2
 ABORTING = {**SETTINGS, "extra": DRILLS + f'abort_after = "{ABORT_AFTER_S}s"\n'}
-# Needs ten minutes to detect a failure.
+# Needs nine minutes to detect a failure.
 SLOW_CHECK = {
     "name": "nginx",
     "http": "http://127.0.0.1:80/healthz",
     "interval": "6s",
     "timeout": "5s",
     "rise": 1,
-    "fall": 100,
+    "fall": 90,
     "fatal": True,
 }
 # Makes a node's health depend on the cloud API.

@@ -17,7 +17,7 @@ mod messages;
 mod notifier;
 mod pace;
 mod reference;
-mod refused_checks;
+pub(crate) mod refused_checks;
 mod repair;
 mod service_alarms;
 mod snapshot;

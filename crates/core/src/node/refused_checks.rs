@@ -12,8 +12,8 @@ use crate::protocol::config::CheckEffect;
 use crate::protocol::output::Output;
 use crate::protocol::types::CheckId;
 
-/// Debian's nginx takes 5 s to stop if a connection stays open.
-const RESTART_PERIOD: Duration = Duration::from_secs(10);
+/// How long a bridged port may refuse a check's connections. Debian's nginx takes 5 s to stop if a connection stays open.
+pub const RESTART_PERIOD: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Counts a refused connection as a failed run, unless it is tolerated.
