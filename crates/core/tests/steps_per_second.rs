@@ -108,6 +108,7 @@ fn steps_per_second() {
                     Output::Probe { .. }
                     | Output::Prepare { .. }
                     | Output::RunChecks
+                    | Output::TestArbiter
                     | Output::UpdateBridge
                     | Output::Notify(_)
                     | Output::Permit { .. }

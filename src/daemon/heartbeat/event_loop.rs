@@ -275,6 +275,7 @@ impl EventLoop {
                     self.feedback.push(Input::ArbiterFinished { call, outcome, took });
                 }
             }
+            Output::TestArbiter => self.outputs.queues.test_arbiter.notify_one(),
             Output::Kernel { group, address, wanted } => {
                 self.outputs.queues.kernel.send_modify(|all| {
                     all.insert((group, address), wanted);

@@ -29,6 +29,8 @@ const EVENT_CAPACITY: usize = 4096;
 pub(crate) struct OutputSenders {
     pub(crate) calls: mpsc::Sender<vipward_cloud::QueuedCall>,
     pub(crate) arbiter: mpsc::Sender<ArbiterCall>,
+    /// Notified when the arbiter's storage needs a self-test.
+    pub(crate) test_arbiter: Arc<Notify>,
     pub(crate) seamless: mpsc::Sender<GroupId>,
     /// Notified when a role, the master, a check or an address's ownership changes.
     pub(crate) state_changed: Arc<Notify>,
@@ -51,6 +53,7 @@ pub(crate) struct OutputSenders {
 pub(crate) struct OutputReceivers {
     pub(crate) calls: mpsc::Receiver<vipward_cloud::QueuedCall>,
     pub(crate) arbiter: mpsc::Receiver<ArbiterCall>,
+    pub(crate) test_arbiter: Arc<Notify>,
     pub(crate) seamless: mpsc::Receiver<GroupId>,
     pub(crate) state_changed: Arc<Notify>,
     pub(crate) elected: Arc<Notify>,
@@ -78,6 +81,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
     let senders = OutputSenders {
         calls,
         arbiter,
+        test_arbiter: Arc::default(),
         seamless,
         state_changed: Arc::default(),
         elected: Arc::default(),
@@ -96,6 +100,7 @@ pub(crate) fn open() -> (OutputSenders, OutputReceivers) {
     let receivers = OutputReceivers {
         calls: calls_rx,
         arbiter: arbiter_rx,
+        test_arbiter: Arc::clone(&senders.test_arbiter),
         seamless: seamless_rx,
         state_changed: Arc::clone(&senders.state_changed),
         elected: Arc::clone(&senders.elected),

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use vipward_admin::api;
 use vipward_aws::arbiter;
 use vipward_cloud::{self as cloud, AddressProvider};
@@ -79,7 +79,7 @@ impl Subsystems {
         state::spawn(context, store, outputs.persist);
         report_own_interface(daemon);
         spawn_cloud(daemon, outputs.calls);
-        spawn_arbiter(daemon, outputs.arbiter);
+        spawn_arbiter(daemon, outputs.arbiter, outputs.test_arbiter);
         spawn_link_watchers(daemon);
 
         let mac = follow_own_mac(daemon);
@@ -308,10 +308,10 @@ fn follow_own_mac(daemon: &Daemon) -> kernel::MacReceiver {
     receiver
 }
 
-fn spawn_arbiter(daemon: &Daemon, calls: mpsc::Receiver<ArbiterCall>) {
+fn spawn_arbiter(daemon: &Daemon, calls: mpsc::Receiver<ArbiterCall>, test_requests: Arc<Notify>) {
     let Some(arbiter) = daemon.arbiter.clone() else { return };
     let inputs = daemon.context.inputs.clone();
-    daemon.context.spawn(arbiter::run_checks(arbiter.clone(), inputs.clone()));
+    daemon.context.spawn(arbiter::run_checks(arbiter.clone(), test_requests, inputs.clone()));
     daemon.context.spawn(async move {
         arbiter.wait_ready(CLOUD_READY_TIMEOUT).await;
         arbiter::run(arbiter, calls, inputs, Arc::new(clock::now)).await;

@@ -44,6 +44,8 @@ pub(super) struct Context {
     pub(super) metadata: Option<Metadata>,
     pub(super) ipv6: Ipv6Cache,
     batches: Mutex<BatchScheduler>,
+    /// The problems that the last successful read of this node's interface has shown.
+    pub(super) interface_problems: watch::Sender<Vec<String>>,
     /// The notes of the last preflight that ran to its end.
     pub(super) preflight_notes: watch::Sender<PreflightNotes>,
 }
@@ -62,6 +64,7 @@ impl Context {
             metadata,
             ipv6: Ipv6Cache::default(),
             batches: Mutex::default(),
+            interface_problems: watch::Sender::default(),
             preflight_notes: watch::Sender::default(),
             settings,
         }

@@ -36,7 +36,7 @@ impl Shared {
     /// Whether an arbiter is configured and has no known problem.
     pub(crate) fn has_arbiter(&self) -> bool {
         self.config.arbiter.is_some()
-            && self.arbiter_problem.is_none()
+            && self.arbiter_problems.first().is_none()
             && !self.is_arbiter_unconfirmed()
     }
 

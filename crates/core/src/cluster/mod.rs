@@ -3,6 +3,7 @@
 pub(crate) mod addition;
 pub(crate) mod arbiter;
 pub(crate) mod arbiter_binding;
+pub(crate) mod arbiter_problems;
 pub(crate) mod assignments;
 pub(crate) mod bounds;
 pub(crate) mod certificate_files;

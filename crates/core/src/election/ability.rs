@@ -91,6 +91,16 @@ impl Ability {
         self.failed_attempt = None;
     }
 
+    /// Forgets the failed claims for which this node last resigned. Unlike those, a kernel's refusal has nothing to do
+    /// with the cloud API (rule: same evidence).
+    #[fault(PreflightClearsKernelFailure = self.forget_attempt())]
+    pub(crate) fn forget_failed_claims(&mut self) {
+        if let Some(attempt) = &mut self.failed_attempt {
+            attempt.problems.retain(|_, problem| *problem != Problem::Claim);
+        }
+        self.failed_attempt.take_if(|attempt| attempt.problems.is_empty());
+    }
+
     /// Whether this node cannot serve some VIP because its cloud API calls to claim it fail.
     pub(crate) fn claims_fail(&self) -> bool {
         self.problems.values().any(|it| *it == Problem::Claim)

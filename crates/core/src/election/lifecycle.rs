@@ -89,6 +89,7 @@ impl Group {
         cx.shared.record_read_times.remove(&self.id);
         cx.shared.record_voters.remove(&self.id);
         cx.shared.records_fenced.remove(&self.id);
+        cx.shared.arbiter_problems.forget_group(self.id);
         if let Some(failure) = cx.shared.vip_failures.get_mut(self.id.index()) {
             *failure = None;
         }

@@ -176,7 +176,7 @@ impl Node {
             leaves_in: self.shared.leaves_in(),
             is_terminating: self.shared.is_terminating(self.shared.config.me),
             declining: self.shared.is_degraded(),
-            lacks_arbiter: self.shared.arbiter_problem.is_some(),
+            lacks_arbiter: self.shared.arbiter_problems.first().is_some(),
             alarms: self.alarm_summaries(),
             assignments: self.shared.assignments.next_questions(),
         });

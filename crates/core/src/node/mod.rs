@@ -235,8 +235,8 @@ impl Node {
                 self.on_arbiter_finished(now, call, outcome, out);
             }
             Input::ArbiterChecked { problem, write_time } => {
-                (self.shared.arbiter_problem, self.shared.arbiter_write_time) =
-                    (problem, write_time);
+                self.shared.arbiter_problems.note_self_test(problem);
+                self.shared.arbiter_write_time = write_time;
             }
             Input::Kernel { group, address, state } => {
                 let mut cx = Cx { now, shared: &mut self.shared, out };
@@ -384,7 +384,7 @@ impl Node {
             self.shared.beat_now = true;
             if problems.is_empty() {
                 // The preflight passes again, so assume that the cause of earlier failed claims has been fixed.
-                self.groups.iter_mut().for_each(|group| group.ability.forget_attempt());
+                self.groups.iter_mut().for_each(|group| group.ability.forget_failed_claims());
             }
         }
         Cx { now, shared: &mut self.shared, out }.report_problems(AlarmName::Preflight, &problems);

@@ -221,7 +221,7 @@ pub enum Input {
         /// The request's duration.
         took: Duration,
     },
-    /// The preflight tested the arbiter's storage, without touching a record.
+    /// A self-test has written to the arbiter's storage and read from it, without touching a group's record.
     ArbiterChecked {
         /// Why this node cannot use the storage, in one sentence with the remedy; `None` if it can.
         problem: Option<Arc<str>>,

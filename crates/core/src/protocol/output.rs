@@ -69,6 +69,9 @@ pub enum Output {
     },
     /// Make a request to the arbiter's storage. The result comes back as `Input::ArbiterFinished`.
     Arbiter(ArbiterCall),
+    /// Run the self-test of the arbiter's storage now, and repeat it until it passes. Each result comes back as
+    /// `Input::ArbiterChecked`.
+    TestArbiter,
     /// Keep an address present in, or absent from, the kernel. Every change of its state comes back as
     /// `Input::Kernel`.
     Kernel {

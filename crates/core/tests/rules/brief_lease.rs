@@ -13,6 +13,7 @@ use crate::takeover::{announced, checked, running};
 const BRIEF_LEASE: Duration = Duration::from_millis(1_500);
 
 fn self_test(net: &mut Net, node: NodeId, write_millis: u64) {
+    net.storage.write_times.insert(node, millis(write_millis));
     let write_time = Some(millis(write_millis));
     net.input(node, Input::ArbiterChecked { problem: None, write_time });
 }

@@ -423,6 +423,7 @@ impl Checker {
             Output::Probe { .. }
             | Output::Prepare { .. }
             | Output::RunChecks
+            | Output::TestArbiter
             | Output::UpdateBridge
             | Output::Notify(_)
             | Output::Permit { .. }

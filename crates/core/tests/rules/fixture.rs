@@ -233,6 +233,7 @@ impl Rig {
             | Output::Probe { .. }
             | Output::Prepare { .. }
             | Output::RunChecks
+            | Output::TestArbiter
             | Output::UpdateBridge
             | Output::Notify(_)
             | Output::Permit { .. }

@@ -37,6 +37,8 @@ enum Event {
     Check { of: NodeId, check: CheckId },
     /// A node's cloud API call completes.
     Call { of: NodeId, incarnation: BootId, call: CloudCall },
+    /// A self-test of the arbiter's storage ends.
+    SelfTest { of: NodeId, incarnation: BootId },
     /// A request reaches the arbiter's storage.
     Stored { of: NodeId, incarnation: BootId, location: Digest, call: ArbiterCall },
 }
@@ -350,6 +352,7 @@ impl Net {
                 self.schedule(DELAY, Event::Input { to: id, incarnation, input });
             }
             Output::Compare { .. } | Output::Pull { .. } => self.repair_outputs.push((id, output)),
+            Output::TestArbiter => self.start_self_test(id, self.storage.delay(id) * 10),
             Output::Arbiter(call) => {
                 self.storage.requests.push((self.now, id, call.operation.clone()));
                 let location =
@@ -554,6 +557,7 @@ impl Net {
                 self.input(of, Input::CheckResult { check, passed });
             }
             Event::Call { of, incarnation, call } => self.end_call(of, incarnation, &call),
+            Event::SelfTest { of, incarnation } => self.end_self_test(of, incarnation),
             Event::Stored { of, incarnation, location, call } => {
                 let storage =
                     if location == LOCATION { &mut self.storage } else { &mut self.second_storage };
@@ -570,6 +574,32 @@ impl Net {
                 );
             }
         }
+    }
+
+    pub(crate) fn config(&self, id: NodeId) -> Config {
+        Config::clone(&self.hosts[id.index()].config)
+    }
+
+    fn start_self_test(&mut self, id: NodeId, duration: Duration) {
+        let incarnation = self.hosts[id.index()].boot;
+        if self.storage.self_tests.insert((id, incarnation)) {
+            self.schedule(duration, Event::SelfTest { of: id, incarnation });
+        }
+    }
+
+    /// Reports the result, and repeats a failed test after a second.
+    fn end_self_test(&mut self, id: NodeId, incarnation: BootId) {
+        self.storage.self_tests.remove(&(id, incarnation));
+        if self.hosts[id.index()].boot != incarnation {
+            return;
+        }
+
+        let problem = self.storage.self_test(id).map(Arc::from);
+        if problem.is_some() {
+            self.start_self_test(id, Duration::from_secs(1));
+        }
+        let write_time = self.storage.write_times.get(&id).copied();
+        self.input(id, Input::ArbiterChecked { problem, write_time });
     }
 
     /// Changes a node's configuration digest, with effect from its next start.

@@ -13,6 +13,7 @@ pub(crate) fn votes(out: &[Output]) -> Vec<Vote> {
         | Output::Probe { .. }
         | Output::Prepare { .. }
         | Output::RunChecks
+        | Output::TestArbiter
         | Output::UpdateBridge
         | Output::Notify(_)
         | Output::Compare { .. }

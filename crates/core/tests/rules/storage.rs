@@ -31,8 +31,16 @@ pub(crate) struct Storage {
     pub(crate) requests: Vec<(Timestamp, NodeId, ArbiterOperation)>,
     /// The nodes that cannot reach the storage.
     pub(crate) unreachable: BTreeSet<NodeId>,
+    /// The nodes that may read, but not write.
+    pub(crate) read_only: BTreeSet<NodeId>,
+    /// The groups whose record cannot be parsed.
+    pub(crate) corrupt: BTreeSet<GroupId>,
     /// The number of upcoming writes that the mock storage applies, but reports to the writing node as timed out.
     pub(crate) answers_lost: u32,
+    /// The daemon processes whose self-test is running or will be repeated.
+    pub(crate) self_tests: BTreeSet<(NodeId, BootId)>,
+    /// The duration of a write that each node's self-test reports, if it reports one.
+    pub(crate) write_times: BTreeMap<NodeId, Duration>,
     /// How long a request takes, for the nodes whose access is slow.
     pub(crate) request_times: BTreeMap<NodeId, Duration>,
 }
@@ -49,6 +57,12 @@ impl Storage {
             return ArbiterOutcome::Unknown { what: "connection refused".into() };
         }
         let (record, over) = match &call.operation {
+            ArbiterOperation::Read if self.corrupt.contains(&call.group) => {
+                return ArbiterOutcome::Refused { what: "the record is corrupt".into() };
+            }
+            ArbiterOperation::Put { .. } if self.read_only.contains(&from) => {
+                return ArbiterOutcome::Refused { what: "PutObject is not permitted".into() };
+            }
             ArbiterOperation::Read => {
                 return ArbiterOutcome::Read(self.records.get(&call.group).cloned());
             }
@@ -65,6 +79,14 @@ impl Storage {
             return ArbiterOutcome::Unknown { what: "no answer in time".into() };
         }
         ArbiterOutcome::Written(version)
+    }
+
+    /// The problem that a node's self-test finds.
+    pub(crate) fn self_test(&self, node: NodeId) -> Option<&'static str> {
+        if self.unreachable.contains(&node) {
+            return Some("connection refused");
+        }
+        self.read_only.contains(&node).then_some("PutObject is not permitted")
     }
 
     /// Overwrites a record unconditionally, like an external writer.

@@ -1,6 +1,6 @@
 //! Tests each guarantee of the `Store` interface against each store.
 
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use vipward_core::Input;
 
@@ -143,7 +143,7 @@ async fn connections_are_open_and_records_untouched(store: TestStore) {
     let gateway = store.gateway(0).await;
     let arbiter = store.arbiter(&gateway, "lb-a");
     let (inputs, mut told) = mpsc::channel(8);
-    let checks = tokio::spawn(run_checks(arbiter.clone(), inputs));
+    let checks = tokio::spawn(run_checks(arbiter.clone(), Arc::default(), inputs));
     let report = told.recv().await;
     assert!(
         matches!(report, Some(Input::ArbiterChecked { problem: None, write_time: Some(_) })),
@@ -173,7 +173,7 @@ async fn a_problem_and_its_recovery_are_reported(store: TestStore) {
     let gateway = store.gateway(0).await;
     let arbiter = store.arbiter_with(&gateway, "lb-a", 4 * SHORT_TIMEOUT);
     let (inputs, mut reports) = mpsc::channel(8);
-    let checks = tokio::spawn(run_checks(arbiter.clone(), inputs));
+    let checks = tokio::spawn(run_checks(arbiter.clone(), Arc::default(), inputs));
     expect_report(&mut reports, None).await;
     for (fault, text) in [
         (InjectedFault::Refused(403, "AccessDenied"), "grant this node's role"),
@@ -184,6 +184,25 @@ async fn a_problem_and_its_recovery_are_reported(store: TestStore) {
         gateway.harm_reads(None);
         expect_report(&mut reports, None).await;
     }
+    checks.abort();
+}
+
+/// Reads do not show that writes are denied, so a failed write of the core starts the self-test.
+async fn a_requested_self_test_reports_every_result(store: TestStore) {
+    let gateway = store.gateway(0).await;
+    let arbiter = store.arbiter(&gateway, "lb-a");
+    let (inputs, mut reports) = mpsc::channel(1);
+    let requests = Arc::new(Notify::new());
+    let checks = tokio::spawn(run_checks(arbiter.clone(), Arc::clone(&requests), inputs));
+    expect_report(&mut reports, None).await;
+
+    gateway.harm_writes(Some(InjectedFault::Refused(403, "AccessDenied")));
+    requests.notify_one();
+    for _ in 0..3 {
+        expect_report(&mut reports, Some("grant this node's role")).await;
+    }
+    gateway.harm_writes(None);
+    expect_report(&mut reports, None).await;
     checks.abort();
 }
 
@@ -219,6 +238,7 @@ macro_rules! conforms {
                 an_unreliable_store_is_not_used,
                 connections_are_open_and_records_untouched,
                 a_problem_and_its_recovery_are_reported,
+                a_requested_self_test_reports_every_result,
             );
         }
     };

@@ -58,7 +58,8 @@ pub(super) struct InterfaceFindings {
     displacements: BTreeMap<String, String>,
 }
 
-/// Reads this node's interface and checks it. If EC2 does not respond, other checks report that.
+/// Reads this node's interface and checks it. If EC2 does not respond, other checks report that, and the earlier
+/// problems remain (rule: same evidence).
 pub(super) async fn check_interface(
     context: &Context,
     client: &Client,
@@ -71,8 +72,9 @@ pub(super) async fn check_interface(
         Ok(Some(read)) => read,
         Ok(None) => return found,
         Err(outcome) => {
+            found.problems.clone_from(&context.interface_problems.borrow());
             // All checks of IPv6 addresses depend on this read.
-            if cluster.has(AddressKind::SecondaryIpv6) {
+            if cluster.has(AddressKind::SecondaryIpv6) || !found.problems.is_empty() {
                 found.problems.extend(problem(DESCRIBE_INTERFACES, "", &outcome, within));
             }
             let denied = matches!(outcome, CallOutcome::Denied { .. });
@@ -95,6 +97,7 @@ pub(super) async fn check_interface(
     ipv6::check(context, client, interface, shown, &mut found).await;
     check_bindings(&cluster, shown, &mut found);
     check_public_addresses(&cluster, interface, shown, source, &mut found);
+    context.interface_problems.send_replace(found.problems.clone());
     found
 }
 

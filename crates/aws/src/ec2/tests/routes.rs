@@ -183,6 +183,32 @@ async fn a_preflight_reports_missing_routes_missing_permissions_and_dropped_pack
 }
 
 #[tokio::test]
+async fn a_failed_read_of_the_interface_does_not_clear_its_problem() {
+    let checked = "<networkInterfaceSet><item><networkInterfaceId>eni-a</networkInterfaceId>\
+                   <sourceDestCheck>true</sourceDestCheck></item></networkInterfaceSet>";
+    let (reply, current_reply) = tokio::sync::watch::channel(None::<Reply>);
+    let stub = Stub::new(move |form| match current_reply.borrow().clone() {
+        Some(reply) if form["Action"] == INTERFACES => reply,
+        _ => shows(form, &both("eni-b")),
+    });
+    let stub = stub.await;
+    let cloud = cloud(&stub).await;
+
+    let throttled = || Some(error(503, "RequestLimitExceeded"));
+    for (next_reply, has_problem) in [
+        (Some(ok(INTERFACES, checked)), true),
+        (throttled(), true),
+        (None, false),
+        (throttled(), false),
+    ] {
+        reply.send_replace(next_reply);
+        let found = cloud.provider().preflight().await.concat();
+        assert_eq!(found.contains("--no-source-dest-check"), has_problem, "{found}");
+        assert_eq!(found.is_empty(), !has_problem, "{found}");
+    }
+}
+
+#[tokio::test]
 async fn a_periodic_preflight_checks_one_batch_and_a_full_one_checks_all() {
     let stub = Stub::new(|form| {
         let target = "<networkInterfaceId>eni-b</networkInterfaceId>";

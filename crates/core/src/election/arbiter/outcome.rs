@@ -9,6 +9,7 @@ use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, RenewedPromise, Role};
 use crate::protocol::arbiter::{ArbiterOutcome, ArbiterRecord, ArbiterVote, RecordVersion};
 use crate::protocol::event::{Event, EventKind};
+use crate::protocol::output::Output;
 use crate::protocol::types::CallId;
 
 /// Number of consecutive failed requests after which the arbiter counts as unavailable. One lost response is tolerated.
@@ -61,34 +62,44 @@ impl Group {
                      start them",
                     record.highest_term().0
                 );
-                self.arbiter_failed(cx, what.into(), false);
+                self.read_failed(cx, what.into());
             }
             (ArbiterOutcome::Read(read), _) => {
                 self.on_record_read(cx, read);
+                cx.shared.arbiter_problems.note_read(self.id);
                 self.record_success(cx, sent_at);
             }
             (ArbiterOutcome::Written(version), Some((record, _))) => {
                 self.on_record_written(cx, (record, version), acquired);
+                cx.shared.arbiter_problems.note_write(self.id);
                 self.record_success(cx, sent_at);
             }
             (ArbiterOutcome::Changed, _) => {
+                // This clears no problem, because a store may test the condition before it encrypts and writes.
                 self.record.needs_read = true;
                 self.record.failures = 0;
-                cx.shared.arbiter_problem = None;
             }
             (ArbiterOutcome::NotStarted, _) => self.back_off(cx),
-            (ArbiterOutcome::Refused { what }, _) => self.arbiter_failed(cx, what, false),
+            (ArbiterOutcome::Refused { what }, None) => self.read_failed(cx, what),
+            (ArbiterOutcome::Refused { what }, Some(_)) => self.write_failed(cx, what),
             (ArbiterOutcome::Written(_), None) => {
-                self.arbiter_failed(cx, "its response does not match the request".into(), false);
+                self.read_failed(cx, "its response does not match the request".into());
             }
-            (ArbiterOutcome::Unknown { what }, write) => {
+            (ArbiterOutcome::Unknown { what }, None) => {
+                cx.shared.note_arbiter_request(cx.shared.arbiter_timeout());
+                self.read_failed(cx, what);
+            }
+            (ArbiterOutcome::Unknown { what }, Some(_)) => {
                 cx.shared.note_arbiter_request(cx.shared.arbiter_timeout());
                 // The write may have been applied, or may still be. Only a read can show that.
-                self.record.needs_read |= write.is_some();
+                self.record.needs_read = true;
                 if let Some(acquired) = acquired {
                     self.record.record_unanswered(acquired);
                 }
-                self.arbiter_failed(cx, what, write.is_some());
+                self.write_failed(cx, what);
+                if self.record.failures == 1 {
+                    self.record.retry_at = cx.now;
+                }
             }
         }
     }
@@ -211,20 +222,25 @@ impl Group {
         self.record.request_time = cx.now.since(sent_at);
         cx.shared.note_arbiter_request(self.record.request_time);
         self.record.failures = 0;
-        cx.shared.arbiter_problem = None;
         if let Some(read_at) = cx.shared.record_read_times.get_mut(&self.id) {
             *read_at = (*read_at).max(Some(sent_at));
         }
     }
 
-    fn arbiter_failed(&mut self, cx: &mut Cx<'_>, what: Arc<str>, reads_at_once: bool) {
-        let first = self.record.failures == 0;
+    fn read_failed(&mut self, cx: &mut Cx<'_>, what: Arc<str>) {
         self.back_off(cx);
-        if first && reads_at_once {
-            self.record.retry_at = cx.now;
-        }
         if self.record.failures >= FAILURE_THRESHOLD {
-            cx.shared.arbiter_problem = Some(what);
+            cx.shared.arbiter_problems.note_failed_read(self.id, what);
+        }
+    }
+
+    /// Also starts the self-test, because this node may have no reason to write the record again (rule: same evidence).
+    #[fault(FailedWriteUntested = self.back_off(cx))]
+    fn write_failed(&mut self, cx: &mut Cx<'_>, what: Arc<str>) {
+        cx.out.push(Output::TestArbiter);
+        self.back_off(cx);
+        if self.record.failures >= FAILURE_THRESHOLD {
+            cx.shared.arbiter_problems.note_failed_write(what);
         }
     }
 

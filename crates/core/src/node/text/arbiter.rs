@@ -79,7 +79,7 @@ impl Shared {
     fn why_arbiter_unusable(&self) -> Option<Arc<str>> {
         match self.is_arbiter_unconfirmed() {
             true => Some(UNCONFIRMED.into()),
-            false => self.arbiter_problem.clone(),
+            false => self.arbiter_problems.first().cloned(),
         }
     }
 

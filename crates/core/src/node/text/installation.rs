@@ -18,7 +18,8 @@ impl Node {
         let is_waiting =
             matches!(finding, Finding::CutOff { .. } | Finding::Down(Outage::NoMaster { .. }));
         // As in the status's table, this includes the arbiter, which fails before the first preflight ends.
-        let is_preflight_failing = !shared.preflight_ok() || shared.arbiter_problem.is_some();
+        let is_preflight_failing =
+            !shared.preflight_ok() || shared.arbiter_problems.first().is_some();
         let mut kinds = shared.config.group(group.id).into_iter().flat_map(|it| it.kinds());
 
         is_waiting

@@ -329,6 +329,7 @@ impl Observer {
             | Output::Probe { .. }
             | Output::Prepare { .. }
             | Output::RunChecks
+            | Output::TestArbiter
             | Output::UpdateBridge
             | Output::Compare { .. }
             | Output::Pull { .. }
