@@ -60,6 +60,7 @@ impl World {
     ) {
         let (group, command) = (switchover.group.index(), self.commands.len());
         let was_served = self.is_site_served(group);
+        self.coverage.followed_advice += 1;
         self.trace_status();
         self.trace.line(self.now, adviser, || format!("FORK: following the advice {switchover:?}"));
         self.ask_switchover(adviser, switchover);

@@ -1,8 +1,8 @@
 //! Checks invariant I14: a lasting problem has an alarm, and one failure sends at most one page from each node.
 
-use vipward_core::{AlarmName, Finding, Severity, Standing, Status, Verdict};
+use vipward_core::{AlarmName, Finding, GroupId, Severity, Standing, Status, Verdict};
 
-use crate::clock::{MS, Nanos, SEC};
+use crate::clock::{MS, Nanos, SEC, on_slowest_clock};
 use crate::coverage::Period;
 use crate::observer::letter;
 use crate::world::World;
@@ -13,7 +13,48 @@ const OUTAGE_DELAY: Nanos = 15 * SEC;
 const OUTAGE_BOUND: Nanos = 35 * SEC;
 const RISK_BOUND: Nanos = 130 * SEC;
 
+/// When a node could see that a group is served.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct VisibleService {
+    /// The start of the current period of service.
+    since: Option<Nanos>,
+    /// The end of the last period that was too long to miss. Any later outage is a new one.
+    confirmed_at: Nanos,
+}
+
 impl World {
+    /// Notes for each node and group whether a master that the node can reach is serving the clients.
+    pub(crate) fn note_visible_service(&mut self) {
+        let (now, noticed_within) = (self.now, self.propagation_bound());
+        for group in 0..self.plan.groups() {
+            let master = self.master_of(group).filter(|master| {
+                self.server(group) == Some(*master)
+                    && (0..self.plan.addresses(group))
+                        .all(|address| self.observer.owns(*master, group, address))
+            });
+
+            for node in 0..self.plan.voters() {
+                let is_visible = master.is_some_and(|master| self.connects(node, master));
+                let service = &mut self.hosts[node].visible_service[group];
+                service.since = service.since.or(Some(now)).filter(|_| is_visible);
+                if service.since.is_some_and(|since| now > since + noticed_within) {
+                    service.confirmed_at = now;
+                }
+            }
+        }
+    }
+
+    /// Whether `node` has an open page that names the group's outage, or that it sent when the outage had begun or was
+    /// imminent (rule: one page). An older page concerns a different problem.
+    fn has_paged_for_outage(&self, node: usize, group: GroupId) -> bool {
+        let served_at = self.hosts[node].visible_service[group.index()].confirmed_at;
+        let imminent = on_slowest_clock(2 * self.plan.longest_lease);
+        let mut pages = self.observer.open_pages(node);
+        pages.any(|(sent_at, name)| {
+            name == AlarmName::NotServing(group) || sent_at + imminent >= served_at
+        })
+    }
+
     /// EXEMPTION: I14. The checks run only with heartbeat intervals of at least 100 ms. Reason: They simulate minutes,
     /// and the alarms' delays do not depend on the interval.
     fn can_check_alarms(&self) -> bool {
@@ -59,7 +100,8 @@ impl World {
         });
         let running: Vec<_> = running.collect();
 
-        let has_paged = running.iter().any(|(node, _)| self.observer.has_open_page(*node));
+        let has_paged =
+            |group| running.iter().any(|(node, _)| self.has_paged_for_outage(*node, group));
         let reports_risk = |name: AlarmName| {
             name.severity() == Severity::Page
                 || matches!(name, AlarmName::NoStandby(..) | AlarmName::Preflight)
@@ -80,7 +122,7 @@ impl World {
             let config = &self.hosts[node].config;
             let balancers = config.members().filter_map(|it| config.priority(verdict.group, it));
             match verdict.finding {
-                Finding::Down(_) if !has_paged => Some(OUTAGE_BOUND),
+                Finding::Down(_) if !has_paged(verdict.group) => Some(OUTAGE_BOUND),
                 Finding::AtRisk { .. } if awaits_change(node) => None,
                 Finding::AtRisk { .. } if !has_risk_alarm && balancers.count() > 1 => {
                     Some(RISK_BOUND)

@@ -11,6 +11,11 @@ pub(crate) const SEC: Nanos = 1_000_000_000;
 /// The rate of an accurate clock. Rates are in parts per million of real time.
 pub(crate) const MILLION: u64 = 1_000_000;
 
+/// The real time that `duration` takes on the slowest simulated clock, which loses 4.5 %.
+pub(crate) const fn on_slowest_clock(duration: Nanos) -> Nanos {
+    duration * 1_000 / 955
+}
+
 /// A host's boot-time clock, which has an offset and a rate, and can be stopped by a freeze.
 ///
 /// Its *shadow* runs at the same rate, but is neither stopped by a freeze nor reset by a reboot. The invariant checker

@@ -64,6 +64,10 @@ pub(crate) struct Coverage {
     times: [Nanos; PERIODS.len()],
     /// For each availability check in which clients had to wait: the recovery time, and the time allowed.
     pub(crate) recoveries: Vec<(Nanos, Nanos)>,
+    /// How many advised switchovers were followed.
+    pub(crate) followed_advice: u64,
+    /// How many availability checks found a loan or a diversion to judge.
+    pub(crate) bridge_checks: u64,
 }
 
 impl Coverage {
@@ -84,6 +88,8 @@ pub(crate) struct Report {
     /// For each invariant: in how many seeds, and for how many simulated seconds, it was checked.
     judged: [(u64, f64); INVARIANTS.len()],
     recoveries: Vec<(Nanos, Nanos)>,
+    followed_advice: u64,
+    bridge_checks: u64,
 }
 
 impl Report {
@@ -91,6 +97,8 @@ impl Report {
         self.seeds += 1;
         self.seconds += coverage.seconds_in(&PERIODS);
         self.recoveries.extend(&coverage.recoveries);
+        self.followed_advice += coverage.followed_advice;
+        self.bridge_checks += coverage.bridge_checks;
         for ((name, periods), (seeds, seconds)) in INVARIANTS.iter().zip(&mut self.judged) {
             let time = coverage.seconds_in(periods);
             if time > 0.0 && can_be_violated(name, plan) {
@@ -124,6 +132,8 @@ impl fmt::Display for Report {
             let time = 100.0 * seconds / self.seconds.max(1.0);
             writeln!(out, "{name:16} {seeds:3.0} %  {time:3.0} %")?;
         }
+        writeln!(out, "I10: {} advised switchovers were followed", self.followed_advice)?;
+        writeln!(out, "I10: {} checks judged a loan or a diversion", self.bridge_checks)?;
         let count = self.recoveries.len();
         let mean = |of: fn(&(Nanos, Nanos)) -> Nanos| {
             self.recoveries.iter().map(of).map(seconds).sum::<f64>() / count.max(1) as f64

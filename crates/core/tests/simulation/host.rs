@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use vipward_core::{Answer, CallId, Config, Node, PersistentState, Request};
 
+use crate::alarms::VisibleService;
 use crate::announced::{AllowRules, ClockStop};
+use crate::bridge::BridgeState;
 use crate::clock::{Clock, Nanos};
 use crate::firewall_lock::FirewallLock;
 use crate::kernel::{AdapterState, Kernel};
 use crate::network::Route;
 use crate::oracle::Files;
 use crate::plan::{ADDRESSES, GROUPS, MACHINES};
+use crate::self_test::SelfTests;
 use crate::world::Event;
 
 /// The most links between two nodes.
@@ -44,6 +47,12 @@ pub(crate) struct Host {
     pub(crate) reported_files: Option<Files>,
     /// Whether each health check fails: the weighted one, then the fatal one.
     pub(crate) failing_checks: [bool; 2],
+    /// Whether the fatal check fails because the load balancer refuses connections.
+    pub(crate) is_listener_closed: bool,
+    /// Whether the bridge's tunnel to the peers works.
+    pub(crate) has_tunnel: bool,
+    /// By group: when this node could last see that clients are served.
+    pub(crate) visible_service: [VisibleService; GROUPS],
     /// Whether the load balancer reaches no server of a pool.
     pub(crate) has_lost_pool: bool,
     pub(crate) preflight_bad: bool,
@@ -99,6 +108,8 @@ pub(crate) struct Process {
     /// How many results of the fatal check in a row were failures; `None` until the check has passed once.
     pub(crate) fatal_failures: Option<u32>,
     pub(crate) firewall: FirewallLock,
+    pub(crate) self_tests: SelfTests,
+    pub(crate) bridge: BridgeState,
     /// The kernel adapter's state for each address.
     pub(crate) adapter_states: [[AdapterState; ADDRESSES]; GROUPS],
 }
@@ -132,6 +143,9 @@ impl Host {
             files: Files::default(),
             reported_files: None,
             failing_checks: [false; 2],
+            is_listener_closed: false,
+            has_tunnel: true,
+            visible_service: Default::default(),
             has_lost_pool: false,
             preflight_bad: false,
             kernel: Kernel::default(),

@@ -130,7 +130,7 @@ impl World {
         let reports = self.members.listed().filter(confirms).count();
         reports > 0
             && match self.plan.storage {
-                Some(_) => !self.reaches_storage(node),
+                Some(_) => !self.can_use_storage(node),
                 None => self
                     .members
                     .listed()

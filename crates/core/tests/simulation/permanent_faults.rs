@@ -24,6 +24,8 @@ pub(crate) enum PermanentFault {
     Wall(usize, Direction),
     /// The arbiter is unreachable from all nodes, or from the given one.
     Storage(Option<usize>),
+    /// The arbiter's storage denies the writes of all nodes, or of the given one.
+    StorageReadOnly(Option<usize>),
 }
 
 /// The direction of the traffic that a partition or firewall blocks.
@@ -71,6 +73,9 @@ impl Plan {
         if rng.percent(20) {
             self.mix.kinds.push(Kind::Full);
         }
+        if rng.percent(50) && self.storage.is_some() {
+            self.mix.kinds.push(Kind::StorageReadOnly);
+        }
     }
 
     /// Draws the permanent faults, if any, from a separate random stream so that seeds without them are unaffected.
@@ -95,6 +100,9 @@ impl Plan {
                 8 | 9 => PermanentFault::Wall(node, direction),
                 5 if self.storage.is_some() => PermanentFault::Storage(None),
                 6 if self.storage.is_some() => PermanentFault::Storage(Some(node)),
+                7 if self.storage.is_some() => {
+                    PermanentFault::StorageReadOnly(rng.percent(70).then_some(node))
+                }
                 _ => PermanentFault::Pair(node, other, direction),
             }
         };
@@ -131,6 +139,8 @@ impl World {
                 }
                 PermanentFault::Storage(None) => self.storage.down_until = Nanos::MAX,
                 PermanentFault::Storage(Some(node)) => self.storage.unreachable[node] = true,
+                PermanentFault::StorageReadOnly(None) => self.storage.read_only.fill(true),
+                PermanentFault::StorageReadOnly(Some(node)) => self.storage.read_only[node] = true,
             }
         }
     }
@@ -167,7 +177,7 @@ impl World {
         let listed: Vec<usize> = config.members().map(|node| node.index()).collect();
         let heard = listed.iter().filter(|other| self.is_answered(node, **other)).count();
         let arbiter = usize::from(config.arbiter.is_some());
-        let votes = heard + arbiter * usize::from(self.reaches_storage(node));
+        let votes = heard + arbiter * usize::from(self.can_use_storage(node));
         votes > (listed.len() + arbiter) / 2
     }
 

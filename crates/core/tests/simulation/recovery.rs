@@ -5,9 +5,11 @@
 //! between the release and the claim, which the master at first mistakes for a slow release
 //! (rule: release propagation).
 
-use crate::clock::{Nanos, SEC};
+use crate::bridge::{CHECK_INTERVAL, RESTART_PERIOD};
+use crate::clock::{Nanos, SEC, on_slowest_clock};
 use crate::cloud::Owner;
 use crate::observer::Election;
+use crate::self_test::LONGEST_BACKOFF;
 use crate::storage::StoragePlan;
 use crate::world::World;
 
@@ -31,16 +33,22 @@ pub(crate) enum FaultClass {
     /// VIPs have moved so often that flap damping, `moves_per_hour` or the limit on reclaiming VIPs delays further
     /// moves.
     Flapping,
+    /// A load balancer refuses connections while its bridge passes them to a peer, which postpones the failover.
+    ClosedListener,
+    /// The arbiter's storage has recovered, but a node still waits to repeat its failed self-test.
+    FailedSelfTest,
 }
 
 impl FaultClass {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::ReservedRole,
         Self::TakenVip,
         Self::RetakenIpv6,
         Self::FailedAttempt,
         Self::RateLimit,
         Self::Flapping,
+        Self::ClosedListener,
+        Self::FailedSelfTest,
     ];
 }
 
@@ -59,11 +67,13 @@ impl World {
             + plan.mix.cloud.profile.lag_most
             + 3 * SEC;
         let delay = |class| match class {
-            FaultClass::ReservedRole => plan.grace(),
+            FaultClass::ReservedRole => on_slowest_clock(plan.grace()),
             FaultClass::TakenVip => self.detection_bound(),
             FaultClass::FailedAttempt => 8 * (plan.longest_lease + plan.call_bound()) + 10 * SEC,
             FaultClass::RetakenIpv6 => 6 * SEC,
             FaultClass::RateLimit => 10 * SEC,
+            FaultClass::ClosedListener => on_slowest_clock(RESTART_PERIOD) + CHECK_INTERVAL,
+            FaultClass::FailedSelfTest => LONGEST_BACKOFF,
             FaultClass::Flapping => MINUTE + 10 * plan.longest_lease,
         };
         election_and_claim + classes.into_iter().map(delay).sum::<Nanos>()
@@ -101,6 +111,13 @@ impl World {
                         config.groups[group].priorities[node].is_some()
                             && !self.can_take_vips(node, group)
                     })
+            }),
+            FaultClass::ClosedListener => nodes
+                .any(|node| (0..self.plan.groups()).any(|group| self.may_be_bridged(node, group))),
+            FaultClass::FailedSelfTest => nodes.any(|node| {
+                let process = self.hosts[node].process.as_ref();
+                self.can_use_storage(node)
+                    && process.is_some_and(|process| process.self_tests.failures > 0)
             }),
             FaultClass::RateLimit => config.throttle.per_minute <= 60,
             FaultClass::Flapping => {

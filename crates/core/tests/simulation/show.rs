@@ -15,6 +15,7 @@ pub(crate) fn about(plan: &Plan) -> String {
     let mut words = vec![format!("{} machines", plan.voters())];
     let mut word = |is: bool, word: &str| words.extend(is.then(|| word.to_owned()));
     word(plan.storage.is_some(), "arbiter");
+    word(plan.has_bridge, "bridge");
     word(plan.changes_voters, "voters change");
     word(plan.consistency.is_some(), "consistency check");
     word(plan.mix.cloud.profile.write > 0, "realistic cloud");

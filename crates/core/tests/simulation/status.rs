@@ -1,7 +1,7 @@
 //! Checks that the status tells the truth (part of invariant I10): no false `OK`, no false `DOWN`, and no false "can take
 //! over". Nodes are allowed a limited time to learn of a change.
 
-use vipward_core::{Finding, Input, Standing, Verdict};
+use vipward_core::{Finding, Standing, Verdict};
 
 use crate::availability::FATAL;
 use crate::clock::{Nanos, SEC};
@@ -17,6 +17,9 @@ impl World {
     /// error only while the master's cloud API calls succeed. A false `DOWN` or "can take over" counts only if it lasts.
     /// Reason: A node can report only what it can observe.
     pub(crate) fn check_status(&mut self) {
+        self.check_failed_self_tests();
+        self.note_visible_service();
+
         let unserved: Vec<usize> =
             (0..self.plan.groups()).filter(|group| self.server(*group).is_none()).collect();
         if unserved.is_empty() {
@@ -47,7 +50,7 @@ impl World {
         let Some(claim) = self.false_claim() else { return };
 
         let mut fork = self.clone();
-        fork.test_storage();
+        fork.run_periodic_self_tests();
         while fork.now < self.now + self.availability_bound() && fork.observer.violation.is_none() {
             fork.run_for(self.plan.longest_lease);
             if fork.false_claim().is_none() {
@@ -57,17 +60,6 @@ impl World {
         fork.trace_status();
         fork.observer.violate("I10", || claim);
         self.adopt_violation(fork);
-    }
-
-    /// Simulates the failure of each daemon's periodic test of the arbiter's storage, where that is unreachable.
-    fn test_storage(&mut self) {
-        for node in 0..self.plan.voters() {
-            if self.plan.storage.is_some() && !self.reaches_storage(node) {
-                let result =
-                    Input::ArbiterChecked { problem: Some("timeout".into()), write_time: None };
-                self.local(node, self.hosts[node].incarnation, result);
-            }
-        }
     }
 
     fn false_claim(&self) -> Option<String> {
@@ -133,7 +125,7 @@ impl World {
     }
 
     /// How long a change on a machine may take to reach its own daemon and then its peers.
-    fn propagation_bound(&self) -> Nanos {
+    pub(crate) fn propagation_bound(&self) -> Nanos {
         let mix = &self.plan.mix;
         2 * self.plan.longest_lease + 2 * self.plan.heartbeat + mix.slow_most + mix.kernel_delay
     }
@@ -148,7 +140,7 @@ impl World {
         let is_blocked = host.refuses_allow_rules
             || host.no_carrier[..self.plan.addresses(group)].contains(&true);
         !host.up
-            || host.failing_checks[FATAL]
+            || host.failing_checks[FATAL] && !self.may_be_bridged(node, group)
             || !self.has_all_in_kernel(node, group)
             || is_blocked && self.plan.is_announced(group)
     }

@@ -1,5 +1,5 @@
-//! The arbiter's storage, which is strongly consistent and has conditional writes. It can be slow or unreachable, and a
-//! write may take effect without a reply, even after its timeout.
+//! The arbiter's storage, which is strongly consistent and has conditional writes. It can be slow or unreachable, or
+//! deny only writes. A write may take effect without a reply, even after its timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,6 +95,20 @@ impl StoragePlan {
         self.latency.1 = rng.between(self.latency.1, self.lease / 8);
     }
 
+    pub(crate) fn fastest_request(&self) -> Duration {
+        Duration::from_nanos(2 * self.latency.0)
+    }
+
+    /// The duration of a self-test, which makes six requests.
+    pub(crate) fn self_test_duration(&self) -> Nanos {
+        6 * (self.latency.0 + self.latency.1)
+    }
+
+    /// The percentage of requests that fail during the random faults.
+    pub(crate) fn failure_percent(&self) -> u64 {
+        self.refused + self.unknown
+    }
+
     /// The time that the arbiter adds to a recovery: the expiry of a dead master's record, and backoff after failures.
     pub(crate) fn healing(&self) -> Nanos {
         4 * self.lease
@@ -110,6 +124,8 @@ pub(crate) struct Storage {
     pub(crate) down_until: Nanos,
     /// Whether each node is unable to reach the storage.
     pub(crate) unreachable: [bool; MACHINES],
+    /// Whether the storage denies each node's writes, but not its reads.
+    pub(crate) read_only: [bool; MACHINES],
 }
 
 /// A request that a node has sent to the arbiter's storage, and its outcome once that is decided.
@@ -162,25 +178,18 @@ impl World {
 
     /// Whether a node's current process treats the record's lease as release 0.6.0 does. A third of them do, so a
     /// restart may be an upgrade or a downgrade (rule: brief lease).
-    fn has_fixed_lease(&self, node: usize) -> bool {
+    pub(crate) fn has_fixed_lease(&self, node: usize) -> bool {
         self.boots[node].last().is_some_and(|boot| boot.0.is_multiple_of(3))
     }
 
-    /// Reports a successful self-test, if the storage answers. It measures the fastest possible write, so the first lease
-    /// is as short as it can be. Without that measurement, a node writes `arbiter.lease`, like release 0.6.0.
-    pub(crate) fn report_self_test(&mut self, node: usize) {
-        let Some(plan) = self.plan.storage.as_ref().filter(|_| self.reaches_storage(node)) else {
-            return;
-        };
-        let fastest = Duration::from_nanos(2 * plan.latency.0);
-        let write_time = (!self.has_fixed_lease(node)).then_some(fastest);
-        let incarnation = self.hosts[node].incarnation;
-        self.local(node, incarnation, Input::ArbiterChecked { problem: None, write_time });
+    /// Whether the storage answers a node now.
+    fn reaches_storage(&self, node: usize) -> bool {
+        !self.storage.unreachable[node] && self.now >= self.storage.down_until
     }
 
-    /// Whether the storage answers a node now.
-    pub(crate) fn reaches_storage(&self, node: usize) -> bool {
-        !self.storage.unreachable[node] && self.now >= self.storage.down_until
+    /// Whether a node can read and write the storage now.
+    pub(crate) fn can_use_storage(&self, node: usize) -> bool {
+        self.reaches_storage(node) && !self.storage.read_only[node]
     }
 
     /// Sends a node's request to the arbiter's storage, unless the request's deadline has passed.
@@ -198,6 +207,7 @@ impl World {
         let late = call.not_after.is_some_and(|at| at.as_nanos() < local);
         let timeout = nanos(call.timeout);
         let id = self.storage.calls.len();
+        let is_denied = self.storage.read_only[node] && call.operation != ArbiterOperation::Read;
         let (call, started) = (*call, self.now);
         self.storage.calls.push(InFlight { node, incarnation, call, started, outcome: None });
 
@@ -216,6 +226,9 @@ impl World {
         } else if gone {
             let what = "connection refused".into();
             (Some(ArbiterOutcome::Unknown { what }), None, there)
+        } else if is_denied {
+            let what = "403 AccessDenied".into();
+            (Some(ArbiterOutcome::Refused { what }), None, there + back)
         } else if self.faults && self.rng.percent(refused) {
             let what = "503 SlowDown".into();
             (Some(ArbiterOutcome::Refused { what }), None, there + back)

@@ -471,6 +471,9 @@ impl Observer {
                 eligibility.in_service =
                     eligibility.configured.map(|configured| configured.0).filter(|_| *passed);
             }
+            Input::ConnectionRefused { .. } => {
+                self.incarnations[node].eligibility.in_service = None
+            }
             Input::Stop => self.note_stop(node),
             Input::Manifest(inventory) => {
                 self.consistency.loads[node].record(inventory);

@@ -31,9 +31,10 @@ impl Observer {
         }
     }
 
-    pub(crate) fn has_open_page(&self, node: usize) -> bool {
-        let open = &self.incarnations[node].notifications.open;
-        open.iter().any(|name| name.severity() == Severity::Page)
+    /// The pages whose end has not been sent, with each time at which their start was.
+    pub(crate) fn open_pages(&self, node: usize) -> impl Iterator<Item = (Nanos, AlarmName)> {
+        let Notifications { open, pages } = &self.incarnations[node].notifications;
+        pages.iter().copied().filter(|(_, name)| open.contains(name))
     }
 
     pub(crate) fn pages_since(&self, node: usize, since: Nanos) -> Vec<AlarmName> {
