@@ -28,21 +28,15 @@ impl Group {
         }
 
         let own = shared.effective_priority(self.id)?;
-        let penalty = |node, effective| {
-            shared
-                .config
-                .priority(self.id, node)
-                .map_or(0, u8::from)
-                .saturating_sub(u8::from(effective))
-        };
-        let own_penalty = penalty(shared.config.me, own);
+        let configured = shared.config.priority(self.id, shared.config.me)?;
+        let own_penalty = u32::from(u8::from(configured).saturating_sub(own.into()));
 
         let standbys = self.standbys(shared, Some(shared.config.me)).filter(|_| own_penalty > 0);
         let ranked = standbys.filter_map(|node| Some((self.peer_rank(shared, node)?, node)));
         let failing_services = |node| shared.lvs_report(node, self.id).unwrap_or_default().failing;
         let better = ranked.filter(|(rank, node)| {
             rank.priority > own
-                && penalty(*node, rank.priority) < own_penalty
+                && shared.check_penalty(self.id, *node) < own_penalty
                 && failing_services(*node) <= failing_services(shared.config.me)
                 && self.can_relieve_master(shared, *node)
         });
@@ -66,9 +60,7 @@ impl Group {
         shared.config.group(self.id).filter(|it| it.preempt)?;
 
         let priority = |node| shared.reported_priority(self.id, node).map_or(0, u8::from);
-        let penalty = |node| {
-            shared.config.priority(self.id, node).map_or(0, u8::from).saturating_sub(priority(node))
-        };
+        let penalty = |node| shared.check_penalty(self.id, node);
         self.standbys(shared, Some(master)).find(|&node| {
             (node == shared.config.me || shared.live_beat(node).is_some())
                 && priority(node) > priority(master)

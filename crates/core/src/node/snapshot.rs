@@ -280,12 +280,9 @@ fn peer_status(shared: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> Pe
         own_failure: None,
         drift_since: peer.drift_since,
         failing: beat.and_then(|beat| beat.groups.iter().find_map(failing_check)),
-        // A peer with different settings may have a different configured priority.
         is_weakened: beat.is_some_and(|beat| {
-            beat.groups.iter().any(|it| {
-                it.failing_weight > 0
-                    || beat.shared == shared.config.shared && shared.is_weakened(it.group, node)
-            })
+            let mut groups = beat.groups.iter();
+            groups.any(|group| group.failing_weight > 0 || shared.is_weakened(group.group, node))
         }),
         host_facts: beat.map(|beat| beat.host_facts.clone()).unwrap_or_default(),
         preflight_ok: beat.map(|beat| beat.preflight_ok),

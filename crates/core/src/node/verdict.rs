@@ -429,7 +429,7 @@ impl Node {
             true => of_group.all(|(_, check)| check.state == CheckState::Passing),
             false => self
                 .group_beat(group, node)
-                .is_some_and(|beat| beat.priority >= shared.config.priority(group.id, node)),
+                .is_some_and(|beat| beat.priority.is_some() && !shared.is_weakened(group.id, node)),
         };
         if passes && group.passes_comparative_checks(shared, node) {
             ServiceHealth::Passes

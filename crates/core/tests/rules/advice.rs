@@ -107,6 +107,24 @@ fn a_change_that_fails_only_on_the_standby_is_undone_and_not_rolled_out() {
 }
 
 #[test]
+fn a_lower_priority_in_a_peers_file_is_drift_and_no_failing_check() {
+    for changed in [A, B] {
+        let mut site = Site::with(|config| config.groups[0].preempt = true);
+        let lowered = with(site.net.config(changed), |config| {
+            config.groups[0].priorities[changed.index()] = Priority::try_from(1).ok();
+            config.shared = OTHER;
+        });
+        assert_eq!(site.net.try_reload(changed, lowered), Vec::<String>::new());
+        site.steady(5, [Passed, Passed]);
+
+        let advice = all_advice(&site.net);
+        for text in ["weighted check", "undo the change on", "FailoverDue", "weakened: true"] {
+            assert!(!advice.contains(text), "{changed:?}, {text}: {advice}");
+        }
+    }
+}
+
+#[test]
 fn a_failing_master_is_no_source_even_if_both_sides_have_changed() {
     let mut site = paused();
     site.net.reload(A, Digest([41; 32]));
