@@ -45,8 +45,8 @@ pub(crate) fn peers(names: &Names) -> impl Iterator<Item = NodeId> {
 }
 
 impl HeartbeatCounters for HeartbeatCounts {
-    fn counters(&self) -> Vec<(u64, u64)> {
-        peers(&self.names.borrow()).flat_map(|peer| self.stats.heartbeats(peer)).collect()
+    fn counters(&self) -> Vec<Vec<(u64, u64)>> {
+        peers(&self.names.borrow()).map(|peer| self.stats.heartbeats(peer)).collect()
     }
 }
 
