@@ -295,6 +295,9 @@ pub(super) enum Command {
     /// after a majority of the nodes is permanently lost. First make sure that the previous nodes are stopped:
     /// otherwise the result is split brain, with two clusters competing for the VIPs.
     Bootstrap {
+        /// Do not ask for confirmation, even if this node can reach a master.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         daemon: OperatorArgs,
     },

@@ -150,14 +150,7 @@ fn add_command(CloudAddress { ip, interface }: &CloudAddress) -> String {
 
 /// Asks on a terminal. A script gets only the warning.
 fn may_continue() -> bool {
-    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
-        return true;
-    }
-
-    print::err("Continue? [y/N]");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).is_ok()
-        && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+    !(io::stdin().is_terminal() && io::stderr().is_terminal()) || print::confirm("Continue?")
 }
 
 /// Whether a `vipward run` process exists in this network namespace.

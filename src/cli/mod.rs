@@ -1,6 +1,7 @@
 //! The command line: dispatch to the subcommand modules, and exit codes.
 
 mod arguments;
+mod bootstrap;
 mod check;
 mod cleanup;
 mod diff;
@@ -33,9 +34,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
-use vipward_admin::api::{
-    AdmitCommand, BootstrapCommand, LvsDrainCommand, MaintenanceCommand, OperatorCommand,
-};
+use vipward_admin::api::{AdmitCommand, LvsDrainCommand, MaintenanceCommand, OperatorCommand};
 use vipward_config as config;
 use vipward_core::Waiver;
 use vipward_sim_cloud as simulated_cloud;
@@ -227,8 +226,8 @@ pub fn main() -> ExitCode {
             let node = node.name().unwrap_or_default();
             send_command(&daemon, OperatorCommand::Admit(AdmitCommand { node }))
         }
-        Command::Bootstrap { daemon } => {
-            send_command(&daemon, OperatorCommand::Bootstrap(BootstrapCommand {}))
+        Command::Bootstrap { yes, daemon } => {
+            exit_or_report(block_on(bootstrap::bootstrap(&daemon, yes)))
         }
         Command::Events { all: true, since, json, daemon, .. } => {
             exit_or_report(block_on(events::all(&daemon.socket(), since.as_deref(), json)))

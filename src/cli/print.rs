@@ -91,3 +91,11 @@ impl Drop for StatusLine {
         self.clear();
     }
 }
+
+/// Asks a question on stderr, and returns whether the answer on stdin is yes.
+pub(super) fn confirm(question: &str) -> bool {
+    err(format_args!("{question} [y/N]"));
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).is_ok()
+        && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+}

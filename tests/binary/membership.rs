@@ -142,3 +142,15 @@ fn two_membership_changes_in_one_reload_are_refused() {
     assert!(reason.contains("lb-b has different links, witness has different links"), "{reason}");
     cluster.assert_undisturbed();
 }
+
+#[test]
+fn bootstrap_requires_confirmation_while_a_master_is_reachable() {
+    let mut cluster = Cluster::settled();
+    for node in 0..3 {
+        let refused = cluster.ask(node, &["bootstrap"]).exits(1);
+        let sentence = refused.sentence();
+        assert!(sentence.contains("lb-a is master") && sentence.contains("--yes"), "{sentence}");
+        cluster.ask(node, &["bootstrap", "--yes"]).exits(0);
+    }
+    cluster.assert_undisturbed();
+}

@@ -246,7 +246,7 @@ def found_nothing(lab):
     # Nor with that file on lb-a, as long as an old machine speaks to it: he is told which one to stop first.
     restart_with(first, lab.configuration(*new))
     lab.unmoved(now(), served=True)
-    refused = first.command("bootstrap")
+    refused = first.command("bootstrap", "--yes")
     demand(refused.returncode == 1 and "stop its daemon" in refused.stderr, f"bootstrap: exit {refused.returncode}: {refused.stdout}{refused.stderr}")
     restart_with(first, lab.configuration())
     demand(well(lab) is standby, f"{standby} does not lead")
