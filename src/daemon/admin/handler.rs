@@ -28,6 +28,7 @@ use vipward_manifest::Locator;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Stats};
 
+use super::core_query::query_core;
 use super::journals::Journals;
 use super::status_feed;
 use crate::daemon::cloud::providers::Cloud;
@@ -46,8 +47,6 @@ use crate::daemon::telemetry::gauges::Gauges;
 use crate::drill::Archive;
 use crate::site;
 
-/// The event loop replies in microseconds. If it takes this long, it is stuck.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an unreachable peer has to respond, and how long the arbiter client has to become ready.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of queued admin requests.
@@ -122,12 +121,7 @@ impl AdminHandler {
     }
 
     pub(crate) async fn status(&self) -> Option<Status> {
-        let (reply, answer) = oneshot::channel();
-        let asked = async {
-            self.core.send(CoreRequest::Status(reply)).await.ok()?;
-            answer.await.ok()
-        };
-        tokio::time::timeout(STATUS_TIMEOUT, asked).await.ok().flatten()
+        query_core(&self.core, CoreRequest::Status).await.ok()
     }
 
     pub(crate) async fn document(&self) -> Option<StatusDocument> {
@@ -188,7 +182,6 @@ impl AdminHandler {
 
     async fn explain(&self, group: Option<&str>) -> Result<ExplainDocument, String> {
         let names = Arc::clone(&self.names.borrow());
-        let stopping = || "the daemon is stopping".to_owned();
 
         let group = match group {
             Some(name) => names
@@ -196,14 +189,14 @@ impl AdminHandler {
                 .ok_or_else(|| format!("no group is named {name:?}; see `sudo vipward status`"))?,
             // The default is the least healthy group.
             None => {
-                let status = self.status().await.ok_or_else(stopping)?;
+                let status = query_core(&self.core, CoreRequest::Status).await;
+                let status = status.map_err(|error| error.to_string())?;
                 status.verdict.first().map(|worst| worst.group).ok_or("there is no group")?
             }
         };
 
-        let (reply, explanation) = oneshot::channel();
-        self.core.send(CoreRequest::Explain(group, reply)).await.map_err(|_| stopping())?;
-        let explanation = explanation.await.map_err(|_| stopping())?;
+        let explanation = query_core(&self.core, |reply| CoreRequest::Explain(group, reply)).await;
+        let explanation = explanation.map_err(|error| error.to_string())?;
         let explanation = explanation.ok_or("there is no such group")?;
 
         let interval = self.status().await.and_then(|status| self.interval_is_off(&status));

@@ -1,6 +1,7 @@
 //! Serves the admin API: queries, operator commands, and the advice that follows them.
 
 mod commands;
+mod core_query;
 mod departure;
 mod details;
 pub(super) mod divert;
