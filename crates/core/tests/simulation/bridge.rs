@@ -215,8 +215,37 @@ impl World {
         Some(format!("{} still diverts its connections", letter(node)))
     }
 
-    /// In a copy of a world whose faults are permanent, checks that no problem with a diversion or a loan lasts.
+    /// In a copy of a world whose faults are permanent, two operators ask for a loan, and then one thing changes.
     pub(crate) fn check_bridges(&mut self) {
+        if !self.plan.has_bridge || self.observer.violation.is_some() {
+            return;
+        }
+
+        let mut fork = self.clone();
+        fork.trace.line(self.now, usize::MAX, || "FORK: loans".into());
+        let borrowers = [0; 2].map(|_| fork.rng.index(self.plan.voters()));
+        for node in borrowers {
+            fork.borrow(node);
+            fork.run_for(self.plan.longest_lease);
+        }
+        fork.check_lasting_bridge_problems();
+
+        let other = fork.rng.index(self.plan.voters());
+        let (node, choice) = (fork.rng.pick(&[borrowers[0], other]), fork.rng.below(5));
+        fork.trace.line(fork.now, node, || format!("CHANGES in way {choice}"));
+        match choice {
+            0 => fork.crash(node, true),
+            1 => fork.crash(node, false),
+            2 => fork.close_listener(node),
+            3 => fork.set_tunnel(node, false),
+            _ => fork.end_loan(node),
+        }
+        fork.await_service();
+        fork.check_lasting_bridge_problems();
+        self.adopt_violation(fork);
+    }
+
+    fn check_lasting_bridge_problems(&mut self) {
         let is_used = |bridge: &BridgeState| bridge.is_borrowing || bridge.is_diverting();
         if !(0..self.plan.voters()).filter_map(|node| self.bridge(node)).any(is_used) {
             return;
