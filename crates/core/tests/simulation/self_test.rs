@@ -63,8 +63,8 @@ impl World {
     }
 
     /// Reports the result of a self-test, and repeats a failed one. A successful test measures the fastest possible
-    /// write, so the first lease is as short as it can be. Without that measurement, a node writes `arbiter.lease`, like
-    /// release 0.6.0.
+    /// write, so the first lease is as short as it can be. Without that measurement, a node writes `arbiter.lease`,
+    /// like release 0.6.0.
     pub(crate) fn report_self_test(&mut self, node: usize) {
         let Some(plan) = self.plan.storage.as_ref().filter(|_| self.core(node).is_some()) else {
             return;

@@ -79,7 +79,10 @@ impl Cx<'_> {
         let first = GroupId(0);
         let stopped = self.shared.config.scanned
             && self.shared.consistency.last_scan.as_ref().is_some_and(|it| it.stopped);
+        // A tolerated refusal counts as no failed run (rule: closed listener).
+        let is_refusing = self.shared.fatal_checks(first).any(|check| check.refusal.is_some());
         if stopped
+            || is_refusing
             || !self.shared.is_healthy(first)
             || self.shared.fatal_checks(first).any(Check::last_run_failed)
         {
