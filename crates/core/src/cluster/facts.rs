@@ -123,6 +123,11 @@ impl Facts {
         local.filter(|fact| self.concerns(fact, group) && is_needed(fact)).cloned().collect()
     }
 
+    /// Since when every test of the fact has passed.
+    pub(crate) fn passing_since(&self, fact: &Fact) -> Option<Timestamp> {
+        self.tests.get(fact)?.passing_since
+    }
+
     /// For how long every test of the fact has failed.
     pub(crate) fn failure_duration(&self, fact: &Fact, now: Timestamp) -> Duration {
         let failing_since = self.tests.get(fact).and_then(|tests| tests.failing_since);

@@ -32,6 +32,8 @@ pub(super) const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
 pub(crate) struct Runs {
     /// What the load balancer had loaded in the last run.
     load: Option<Digest>,
+    /// When the last run began.
+    pub(crate) last_began: Timestamp,
     /// When the first and the last of the consecutive passed runs began.
     passed: Option<(Timestamp, Timestamp)>,
     /// When the first of the consecutive failed runs ended.
@@ -66,6 +68,7 @@ impl Runs {
         self.load = Some(load);
 
         let began = now - took;
+        self.last_began = began;
         let has_failed = matches!(outcome, RunOutcome::Failed | RunOutcome::Unavailable);
         let has_passed = outcome.has_passed();
         let is_recovered = self.failing_since.is_none()

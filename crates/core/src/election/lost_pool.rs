@@ -217,11 +217,14 @@ impl Group {
     }
 
     /// The load balancer avoids a server for a while after it has failed, so the pool's handshake alone proves too little.
+    /// So does a request from before the recovery, which the load balancer may have retried.
     #[fault(DiversionEndsEarly: site_answers = true)]
     fn has_recovered(&self, shared: &Shared, loss: &Loss) -> bool {
+        let recoveries = loss.pools.iter().filter_map(|pool| shared.facts.passing_since(pool));
+        let recovered_at = recoveries.fold(loss.since, Timestamp::max);
         let site_answers = self
             .comparative_checks(shared)
-            .all(|(_, check)| check.ran_at > loss.since && !check.last_run_failed());
+            .all(|(_, check)| check.runs.last_began >= recovered_at && !check.last_run_failed());
         site_answers
             && !loss.pools.iter().any(|pool| shared.facts.awaits_recovery(pool, shared.now))
     }

@@ -176,6 +176,21 @@ fn a_diversion_outlasts_the_pool_until_the_site_answers_and_neither_moves_nor_pa
 }
 
 #[test]
+fn a_request_from_before_the_recovery_ends_no_diversion() {
+    let mut site = bridged_site(false);
+    lose_pool(&mut site);
+    site.net.run(millis(3_000));
+    test(&mut site, A, true);
+
+    let (check, took) = (CheckId(0), millis(2_500));
+    site.net.input(A, Input::ComparativeResult { check, outcome: Passed, took });
+    assert!(is_diverted(&site));
+
+    run(&mut site, 2, [(true, true), (true, true)]);
+    assert!(!is_diverted(&site));
+}
+
+#[test]
 fn a_pool_that_the_get_does_not_use_must_pass_for_ten_seconds_in_a_row() {
     let mut site = site_with_side_pool();
     lose_pool(&mut site);
