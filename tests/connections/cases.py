@@ -136,8 +136,9 @@ def maintenance_waits_until_the_connections_have_drained(cluster: Cluster, maste
 
 
 @contextlib.contextmanager
-def filtering(node: Node, hook: str, statement: str) -> Iterator[None]:
-    node.run("nft", f"table inet fault {{ chain filter {{ type filter hook {hook} priority 0; {statement}; }}; }}")
+def filtering(node: Node, hook: str, statement: str, priority: int = 0) -> Iterator[None]:
+    chain = f"chain filter {{ type filter hook {hook} priority {priority}; {statement}; }}"
+    node.run("nft", f"table inet fault {{ {chain}; }}")
     yield
     node.run("nft", "delete table inet fault")
 
@@ -152,7 +153,7 @@ def admits_banned_client(cluster: Cluster, vip: str) -> bool:
 
 def the_masters_firewall_decides_who_is_bridged(cluster: Cluster, master: Node, standby: Node) -> None:
     master.set_listening(is_listening=False)
-    with filtering(master, "input", BAN):
+    with filtering(master, "input", BAN, priority=1000):
         cluster.wait_until_served_by(standby)
         admitted = [vip for vip in CLOUD_VIPS if admits_banned_client(cluster, vip)]
         require(not admitted, f"a banned client has reached the standby through {admitted}")
