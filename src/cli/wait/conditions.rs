@@ -174,10 +174,16 @@ fn alarm_on_any_node(status: &StatusDocument, name: &str) -> Option<String> {
     })
 }
 
+/// A peer's result counts if this node has none. A probe fails only on a node that the VIP has answered before.
 fn failing_probe(node: &str, group: &GroupDocument) -> Option<String> {
-    let probe = group.probe.as_ref().filter(|probe| probe.state == CheckState::Failing)?;
-    let reason = probe.reason.as_deref().unwrap_or_default();
-    Some(format!("the probe of group {} from {node} fails: {reason}", group.name))
+    let own = group.probe.as_ref().filter(|probe| probe.state == CheckState::Failing);
+    let (prober, reason) = if let Some(probe) = own {
+        (node, probe.reason.as_deref().unwrap_or_default())
+    } else {
+        let tested = group.tested.as_ref()?;
+        (tested.node.as_str(), tested.failure.as_deref()?)
+    };
+    Some(format!("the probe of group {} from {prober} fails: {reason}", group.name))
 }
 
 fn missing_clearance(
@@ -238,7 +244,7 @@ mod tests {
             "node": "lb-b", "standing": "ready", "muted_ms": 0, "alarms": [], "drill": null, "lvs": null,
             "preflight": {"checked_ms_ago": 1}, "reference": {"consistent": true},
             "checks": [{"state": "passing", "fatal": true, "passed_ms_ago": 900}], "peers": [peer("lb-a"), peer("witness")],
-            "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "probe": null, "verdict": {
+            "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "probe": null, "tested": null, "verdict": {
                 "group": "web", "level": "ok", "served_by": "lb-a", "sentence": "-", "why": [], "do": [],
                 "clearance": "granted", "able": [{"node": "lb-b", "able": true}]}}],
         });
@@ -279,6 +285,11 @@ mod tests {
             ("/checks/0/passed_ms_ago", json!(1_100), Condition::Checks),
             ("/checks/0/passed_ms_ago", Value::Null, Condition::Checks),
             ("/groups/0/probe", json!({"state": "failing"}), Condition::Traffic),
+            (
+                "/groups/0/tested",
+                json!({"node": "witness", "status": null, "failure": "no response", "ms_ago": 1}),
+                Condition::Traffic,
+            ),
             ("/alarms", alarms("claim-failing"), Condition::Traffic),
             ("/peers/0/alarms", alarms("claim-failing"), Condition::Traffic),
             ("/peers/1/alarms", alarms("vip-unreachable"), Condition::Traffic),
