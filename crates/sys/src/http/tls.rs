@@ -102,21 +102,8 @@ impl Certificate {
 #[must_use]
 pub fn certificate_names(pem: &[u8]) -> Vec<String> {
     let Ok(der) = CertificateDer::from_pem_slice(pem) else { return Vec::new() };
-    let (Ok(parsed), Ok(absent)) = (ParsedCertificate::try_from(&der), "name.invalid".try_into())
-    else {
-        return Vec::new();
-    };
-
-    // rustls lists the names only in this error, each as `DnsName("example.com")`.
-    let Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
-        presented,
-        ..
-    })) = verify_server_name(&parsed, &absent)
-    else {
-        return Vec::new();
-    };
-    let names = presented.iter().filter_map(|name| name.strip_prefix("DnsName(\""));
-    names.filter_map(|name| name.strip_suffix("\")")).map(str::to_owned).collect()
+    let Ok(certificate) = webpki::EndEntityCert::try_from(&der) else { return Vec::new() };
+    certificate.valid_dns_names().map(str::to_owned).collect()
 }
 
 /// The CA certificates that this host trusts.
