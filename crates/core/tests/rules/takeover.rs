@@ -270,21 +270,43 @@ fn explain_predicts_layer_2_vip_outage_if_witness_and_standby_both_fail() {
     assert!(verdict(&net, A).safe.unwrap().ends_with("stop lb-a or lb-b"));
 }
 
+fn scan(digest: Digest, stopped: bool) -> Input {
+    Input::Manifest(ConfigScan {
+        digest,
+        contents: digest,
+        loadable: digest,
+        shared: Digest::UNKNOWN,
+        stopped,
+        reload_id: None,
+        at_load: None,
+        unapplied: vec![],
+        problems: vec![],
+    })
+}
+
+#[test]
+fn master_sets_no_reference_while_its_bridge_hides_a_closed_listener() {
+    let old = Digest([1; 32]);
+    let mut net = Net::new([A, B, W].map(|me| with(checked(config(me)), |it| it.scanned = true)));
+    [A, B].into_iter().for_each(|node| net.input(node, scan(old, false)));
+    net.run(H * 40);
+
+    let bridging = Bridging { to: Some(B), ports: [80].into(), ..Bridging::default() };
+    let refusal = Input::ConnectionRefused { check: CheckId(0), port: 80 };
+    for input in [Input::Bridging(WEB, bridging), scan(NEW, true), result(true), result(true)] {
+        net.input(A, input);
+    }
+    net.input(A, refusal);
+    net.input(A, scan(NEW, false));
+    assert_eq!(net.node_status(A).reference.unwrap().digest, old);
+
+    net.input(A, result(true));
+    net.run(H * 10);
+    assert_eq!(net.node_status(W).reference.unwrap().digest, NEW);
+}
+
 #[test]
 fn master_config_becomes_cluster_reference_only_if_its_load_balancer_is_healthy() {
-    let scan = |digest, stopped| {
-        Input::Manifest(ConfigScan {
-            digest,
-            contents: digest,
-            loadable: digest,
-            shared: Digest::UNKNOWN,
-            stopped,
-            reload_id: None,
-            at_load: None,
-            unapplied: vec![],
-            problems: vec![],
-        })
-    };
     let old = Digest([1; 32]);
     for (stopped, passes, expected) in [(true, true, old), (false, false, old), (false, true, NEW)]
     {
