@@ -44,11 +44,11 @@ def drill(node, *arguments):
     return json.loads(done.stdout), done.returncode
 
 
-def await_preconditions(node, fault):
+def await_preconditions(node, fault, *arguments):
     """Waits until the cluster would permit the drill."""
 
     def permitted():
-        conditions, code = drill(node, fault, "--dry-run")
+        conditions, code = drill(node, fault, *arguments, "--dry-run")
         demand(code == 0, f"{conditions}")
         return True
 
@@ -57,7 +57,7 @@ def await_preconditions(node, fault):
 
 def made(node, fault, *arguments):
     """The report and the exit code of a drill whose preconditions hold."""
-    await_preconditions(node, fault)
+    await_preconditions(node, fault, *arguments)
     return drill(node, fault, *arguments)
 
 
