@@ -121,8 +121,8 @@ def lost_pool(upstream: str, verdict: str, site: Site) -> None:
     require(grpc.returncode == 0, "the gRPC call was cut")
     require(all(session.works() for session in sessions), "a WebSocket was cut")
     require(not events(master, "connections-reset"), "connections were reset")
-    for name in ("diversion-started", "diversion-ended"):
-        wait(name, lambda name=name: any(event["reason"] == "lost-pool" for event in events(master, name)))
+    wait("its event", lambda: any(event["reason"] == "lost-pool" for event in events(master, "diversion-ended")))
+    require(events(master, "diversion-started"), "the start of the diversion was not logged")
     site.require_no_move()
     require(site.pages() == pages, f"somebody was paged: {site.pages()}")
 

@@ -1,5 +1,5 @@
-//! The bridge of `seamless` groups under random faults, with loans and closed listeners (rule: loan, rule: closed
-//! listener). Checks that new connections do not keep going to the wrong node (part of invariant I10).
+//! The bridge of `seamless` groups under random faults, with loans (rule: loan) and restarts (rule: closed listener).
+//! Checks that new connections do not keep going to the wrong node (part of invariant I10).
 
 use std::sync::Arc;
 
